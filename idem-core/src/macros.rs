@@ -107,43 +107,6 @@ impl Ready {
     }
 }
 
-/// The attribute calls this deprecated function to warn about a function that takes a transaction but lacks the `tx`
-/// option. The attribute normally reports that as an error when it checks the fingerprinted arguments, but with
-/// `skip_all` or `fingerprint` there are none to check.
-#[deprecated(
-    since = "0.1.4",
-    note = "idem stores the result even if this transaction is rolled back; write `tx = …` to commit them together, or \
-            take the pool and commit inside the body; if the function is already deployed, `tx` needs a migration"
-)]
-pub const fn transaction_without_tx() {}
-
-/// The attribute calls this deprecated function to warn about a `recover` that would run only after a crash, and never
-/// after an error.
-#[deprecated(
-    since = "0.1.5",
-    note = "this `recover` runs only after a crash, so a retry after a timeout repeats the side effect without a lookup; \
-            add `at_most_once`, or write `unknown = |_| false` to cover only crashes on purpose"
-)]
-pub const fn recover_without_at_most_once() {}
-
-/// The attribute calls this deprecated function to warn about a pattern whose values are not in the fingerprint.
-#[deprecated(
-    since = "0.1.13",
-    note = "this argument is not compared, so a different value can get the stored result. Name the whole argument, and \
-            destructure it in the body. Retries of earlier calls then fail with `Mismatch` until their records expire. \
-            To keep the fingerprint instead, add this name to `skip(…)`"
-)]
-pub const fn pattern_is_not_compared() {}
-
-/// The attribute calls this deprecated function to warn about the second of two arguments with one name.
-#[deprecated(
-    since = "0.1.13",
-    note = "this argument is not compared, so a different value can get the stored result. Use one argument, and put \
-            `#[cfg]` on an alias for its type. Retries of earlier calls then fail with `Mismatch` until their records \
-            expire. To keep the fingerprint instead, put `#[allow(deprecated)]` on this argument"
-)]
-pub const fn repeated_name_is_not_compared() {}
-
 /// A type that a detached call can copy and borrow again in its task.
 #[diagnostic::on_unimplemented(
     message = "`detach` needs an owned copy of `{Self}` for its task",

@@ -43,7 +43,7 @@ impl Site {
     }
 
     /// Marks the name as the default one, which is the module path and the function's name. The argument is a closure
-    /// defined inside that function. Its type name includes any enclosing `impl` block, which the attribute itself
+    /// defined inside that function. Its type name includes any enclosing function, which the attribute itself
     /// cannot see.
     #[must_use]
     pub const fn unnamed<F: Fn() + Copy>(mut self, _: F) -> Self {

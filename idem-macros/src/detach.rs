@@ -1,4 +1,5 @@
-//! `detach`: checks that a function can run in a task of its own, and copies the arguments that it borrows.
+//! `detach`: checks that a function can run in a task of its own, copies the arguments that it borrows, and moves
+//! the others.
 //!
 //! ```text
 //! let __self = copy(self);
@@ -11,15 +12,15 @@
 //! ```
 
 use proc_macro2::{Delimiter, Group, Span, TokenStream, TokenTree};
-use quote::{quote, quote_spanned};
+use quote::{format_ident, quote, quote_spanned};
 use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
 use syn::{
     Attribute, Error, FnArg, GenericArgument, Generics, Ident, Lifetime, ParenthesizedGenericArguments, Pat, Path,
-    PathArguments, ReceiverKind, Result, Type, TypeReference,
+    PathArguments, ReceiverKind, Result, Type, TypeReference, parse_quote,
 };
 
-use crate::function::{Body, Function};
+use crate::function::{Body, Function, cfgs};
 use crate::words::{self, Words, is_punct};
 
 /// What a detached call copies into its task.
@@ -27,6 +28,9 @@ pub(crate) struct Detach {
     /// The `self` token, if the receiver is a reference.
     receiver: Option<Span>,
     arguments: Vec<Borrowed>,
+    /// The statements that move `self` and the `_` arguments into the task. An `async move` block takes only the fields
+    /// that it names, so a lock guard among the others would be dropped if the caller were cancelled.
+    holds: TokenStream,
 }
 
 /// An argument of type `&T` or `Option<&T>`.
@@ -40,7 +44,7 @@ impl Detach {
     pub(crate) fn new(function: &Function) -> Result<Self> {
         require_no_recursion(function)?;
         let generics = &function.sig.generics;
-        let mut detach = Self { receiver: None, arguments: Vec::new() };
+        let mut detach = Self { receiver: None, arguments: Vec::new(), holds: TokenStream::new() };
         for input in &function.sig.inputs {
             match input {
                 FnArg::Receiver(receiver) => {
@@ -52,6 +56,9 @@ impl Detach {
                         _ => false,
                     };
                     detach.receiver = is_borrowed.then_some(span);
+                    if !is_borrowed {
+                        detach.hold(&Ident::new("self", span), &[]);
+                    }
                 }
                 FnArg::Typed(argument) => {
                     let optional = option_of(&argument.ty).filter(|ty| matches!(ungroup(ty), Type::Reference(_)));
@@ -65,7 +72,7 @@ impl Detach {
                             "a pattern: name the argument, and destructure it in the body",
                         ));
                     };
-                    let cfgs = argument.attrs.iter().filter(|attr| attr.path().is_ident("cfg")).cloned().collect();
+                    let cfgs = cfgs(&argument.attrs);
                     detach.arguments.push(Borrowed { ident: pat.ident.clone(), cfgs, is_optional: optional.is_some() });
                 }
             }
@@ -78,10 +85,33 @@ impl Detach {
         Ok(detach)
     }
 
+    /// Names each `_` argument that owns its value, and moves it into the task. The function's bindings must have been
+    /// taken already, so that these arguments stay out of the fingerprint.
+    pub(crate) fn hold_unnamed(&mut self, function: &mut Function) -> Result<()> {
+        let generics = &function.sig.generics;
+        for (index, input) in function.sig.inputs.iter_mut().enumerate() {
+            let FnArg::Typed(argument) = input else { continue };
+            let is_reference = matches!(ungroup(option_of(&argument.ty).unwrap_or(&argument.ty)), Type::Reference(_));
+            if is_reference || !matches!(*argument.pat, Pat::Wild(_)) {
+                continue;
+            }
+            needs_copy(&argument.ty, generics).map_err(|error| Error::new(error.span(), BORROWED_GUARD))?;
+            let span = argument.pat.span().resolved_at(Span::mixed_site());
+            let ident = format_ident!("__idem_unnamed_{index}", span = span);
+            *argument.pat = parse_quote!(#ident);
+            self.hold(&ident, &cfgs(&argument.attrs));
+        }
+        Ok(())
+    }
+
+    fn hold(&mut self, ident: &Ident, cfgs: &[Attribute]) {
+        self.holds.extend(quote_spanned!(Span::mixed_site()=> #(#cfgs)* let _ = &#ident;));
+    }
+
     /// Wraps the `statements` of a call in a task.
     pub(crate) fn expand(&self, krate: &Path, mut statements: TokenStream) -> TokenStream {
         let mut copies = TokenStream::new();
-        let mut borrows = TokenStream::new();
+        let mut borrows = self.holds.clone();
         if let Some(span) = self.receiver {
             let receiver = Ident::new("self", span);
             let renamed = Ident::new(RENAMED_SELF, span);
@@ -115,6 +145,8 @@ impl Detach {
 const MUTABLE: &str = "an `&mut` argument: take an owned value, or share it through an `Arc<Mutex<_>>`";
 const NESTED: &str = "a borrow inside another type: take an owned value, such as `Vec<String>` for `&[&str]`, \
     or annotate an inner function that takes only the values it needs";
+const BORROWED_GUARD: &str = "`detach` moves this argument into a task, in case it is a lock guard, but it borrows from \
+    the caller: take an owned value, such as an `OwnedMutexGuard`, or a reference if the body does not need it";
 
 fn cannot_copy(span: Span, what: &str) -> Error {
     Error::new(span, format!("`detach` copies borrowed arguments into a task, but cannot copy {what}"))
@@ -140,7 +172,7 @@ fn is_static(lifetime: Option<&Lifetime>) -> bool {
 }
 
 /// Removes parentheses, and the invisible groups that `macro_rules!` adds.
-fn ungroup(ty: &Type) -> &Type {
+pub(crate) fn ungroup(ty: &Type) -> &Type {
     match ty {
         Type::Group(group) => ungroup(&group.elem),
         Type::Paren(paren) => ungroup(&paren.elem),

@@ -4,7 +4,8 @@ use proc_macro2::{Span, TokenStream};
 use quote::ToTokens;
 use syn::parse::{Parse, ParseStream};
 use syn::{
-    Attribute, Error, FnArg, Ident, Pat, PatIdent, Result, ReturnType, Signature, Token, Type, Visibility, braced,
+    Attribute, Error, FnArg, Ident, Pat, PatIdent, PatType, Result, ReturnType, Signature, Token, Type, Visibility,
+    braced,
 };
 
 use crate::boxed::{Boxed, is_boxed, is_unnamed};
@@ -28,13 +29,19 @@ pub(crate) enum Body {
 
 impl Body {
     /// Returns the names that the user has written in the argument `pat`.
-    fn names_in(&self, pat: &Pat) -> Vec<Ident> {
+    pub(crate) fn names_in(&self, pat: &Pat) -> Vec<Ident> {
+        self.written(pat).map(missed::names).unwrap_or_default()
+    }
+
+    /// Returns the pattern that the user has written for the argument `pat`, which `#[async_trait]` may have moved
+    /// into the body. Returns `None` if it has replaced a `_`.
+    pub(crate) fn written<'a>(&'a self, pat: &'a Pat) -> Option<&'a Pat> {
         match (self, pat) {
             (Self::Boxed(boxed), Pat::Ident(PatIdent { ident, .. })) if is_unnamed(ident) => {
                 let unpacked = boxed.unpacked.iter().find(|unpacked| unpacked.argument == *ident);
-                unpacked.map(|unpacked| missed::names(&unpacked.pat)).unwrap_or_default()
+                unpacked.map(|unpacked| &unpacked.pat)
             }
-            _ => missed::names(pat),
+            _ => Some(pat),
         }
     }
 }
@@ -89,6 +96,22 @@ impl Function {
             }
     }
 
+    /// Returns the function's type and const parameters.
+    pub(crate) fn parameters(&self) -> impl Iterator<Item = &Ident> {
+        let generics = &self.sig.generics;
+        generics.type_params().map(|param| &param.ident).chain(generics.const_params().map(|param| &param.ident))
+    }
+
+    /// Returns whether `name` is a type or const parameter of the function.
+    pub(crate) fn has_parameter(&self, name: &Ident) -> bool {
+        self.parameters().any(|parameter| parameter == name)
+    }
+
+    /// Returns the arguments other than the receiver.
+    pub(crate) fn inputs(&self) -> impl Iterator<Item = &PatType> {
+        self.sig.inputs.iter().filter_map(|input| if let FnArg::Typed(input) = input { Some(input) } else { None })
+    }
+
     /// Returns the tokens of the body.
     pub(crate) fn body_tokens(&self) -> TokenStream {
         match &self.body {
@@ -116,7 +139,7 @@ impl Function {
     pub(crate) fn take_bindings(&mut self) -> (Vec<Binding>, Vec<Missed>) {
         let mut bindings = Vec::new();
         let mut missed = Vec::new();
-        for input in &mut self.sig.inputs {
+        for (input_index, input) in self.sig.inputs.iter_mut().enumerate() {
             let FnArg::Typed(arg) = input else { continue };
             let first = bindings.len();
             match &mut self.body {
@@ -128,15 +151,16 @@ impl Function {
             for ident in self.body.names_in(&arg.pat) {
                 match bindings.iter().position(|binding| binding.ident == ident) {
                     Some(position) if position >= first => {}
-                    earlier => missed.push(Missed { ident, attrs: attrs.clone(), is_repeated: earlier.is_some() }),
+                    earlier => {
+                        missed.push(Missed { ident, input_index, cfgs: cfgs(&attrs), is_repeated: earlier.is_some() });
+                    }
                 }
             }
             for binding in &mut bindings[first..] {
                 binding.expects.clone_from(&expects);
                 binding.attrs.clone_from(&attrs);
                 binding.is_shared = matches!(*arg.pat, Pat::Ident(_)) && is_shared(&arg.ty);
-                binding.mut_referent =
-                    mut_referent(&arg.ty).filter(|_| !matches!(*arg.pat, Pat::Reference(_))).cloned();
+                binding.is_mutable = !matches!(*arg.pat, Pat::Reference(_)) && is_mutable(&arg.ty);
             }
         }
         (bindings, missed)
@@ -152,18 +176,10 @@ pub(crate) struct Binding {
     /// The argument's `#[expect]` attributes. They move to the rebinding in the body, the only place that can fulfill
     /// them.
     pub(crate) expects: Vec<Attribute>,
-    /// The `T` of an `&mut T` argument.
-    pub(crate) mut_referent: Option<Type>,
+    /// Whether the argument is an `&mut T`, or a tuple that has one.
+    pub(crate) is_mutable: bool,
     /// Whether the argument is a `&T`.
     pub(crate) is_shared: bool,
-}
-
-impl Binding {
-    /// Returns whether the argument is an `&mut` reference to a type whose name ends in `suffix`.
-    pub(crate) fn mutates(&self, suffix: &str) -> bool {
-        let Some(Type::Path(path)) = &self.mut_referent else { return false };
-        path.path.segments.last().is_some_and(|last| last.ident.to_string().ends_with(suffix))
-    }
 }
 
 fn bind(pat: &mut Pat, bindings: &mut Vec<Binding>) {
@@ -177,7 +193,7 @@ fn bind(pat: &mut Pat, bindings: &mut Vec<Binding>) {
                     mutability: if pat.by_ref.is_some() { None } else { pat.mutability },
                     attrs: Vec::new(),
                     expects: Vec::new(),
-                    mut_referent: None,
+                    is_mutable: false,
                     is_shared: false,
                 });
             }
@@ -209,6 +225,11 @@ fn bind_boxed(pat: &mut Pat, boxed: &mut Boxed, bindings: &mut Vec<Binding>) {
     }
 }
 
+/// Returns the `#[cfg]` attributes among `attrs`.
+pub(crate) fn cfgs(attrs: &[Attribute]) -> Vec<Attribute> {
+    attrs.iter().filter(|attr| attr.path().is_ident("cfg")).cloned().collect()
+}
+
 fn applies_to_binding(attr: &Attribute) -> bool {
     ["cfg", "allow", "warn", "deny", "forbid"].iter().any(|name| attr.path().is_ident(name))
 }
@@ -222,13 +243,12 @@ fn is_shared(ty: &Type) -> bool {
     }
 }
 
-/// Returns the `T` of the first `&mut T` in `ty`, looking inside tuples.
-fn mut_referent(ty: &Type) -> Option<&Type> {
+fn is_mutable(ty: &Type) -> bool {
     match ty {
-        Type::Reference(reference) => reference.mutability.map(|_| &*reference.elem),
-        Type::Tuple(tuple) => tuple.elems.iter().find_map(mut_referent),
-        Type::Paren(paren) => mut_referent(&paren.elem),
-        Type::Group(group) => mut_referent(&group.elem),
-        _ => None,
+        Type::Reference(reference) => reference.mutability.is_some(),
+        Type::Tuple(tuple) => tuple.elems.iter().any(is_mutable),
+        Type::Paren(paren) => is_mutable(&paren.elem),
+        Type::Group(group) => is_mutable(&group.elem),
+        _ => false,
     }
 }

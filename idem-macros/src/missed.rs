@@ -1,7 +1,7 @@
 //! Finds the arguments that a body can use, but that the fingerprint misses.
 //!
-//! Fingerprints are stored, so comparing these arguments would make the retries of earlier calls mismatch. The attribute
-//! warns about them instead.
+//! Fingerprints are stored, so comparing these arguments would make the retries of earlier calls mismatch. The
+//! attribute rejects them instead, unless they are skipped.
 
 use proc_macro2::{TokenStream, TokenTree};
 use syn::visit::{self, Visit};
@@ -10,8 +10,10 @@ use syn::{Attribute, Ident, Macro, Pat, PatIdent};
 /// A name in an argument's pattern that has no binding of its own.
 pub(crate) struct Missed {
     pub(crate) ident: Ident,
-    /// The argument's `#[cfg]` and lint level attributes.
-    pub(crate) attrs: Vec<Attribute>,
+    /// The position of the argument in the signature.
+    pub(crate) input_index: usize,
+    /// The argument's `#[cfg]` attributes.
+    pub(crate) cfgs: Vec<Attribute>,
     /// Whether an earlier argument has the same name, as `#[cfg]` allows.
     pub(crate) is_repeated: bool,
 }

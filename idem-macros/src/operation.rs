@@ -1,19 +1,17 @@
 //! Validates the attribute's arguments against the function, with errors that suggest a fix.
 
 use proc_macro2::Span;
-use quote::ToTokens;
+use quote::{ToTokens, quote};
 use syn::ext::IdentExt;
-use syn::visit::{self, Visit};
-use syn::{
-    Error, Expr, GenericArgument, Ident, LitStr, Path, PathArguments, PathSegment, Result, ReturnType, Type,
-    TypeReference, parse_quote,
-};
+use syn::{Error, Expr, Ident, LitStr, Path, Result, ReturnType, Type, parse_quote};
 
 use crate::args::{Args, ParsedArg, Tx};
 use crate::boxed::hidden_argument;
 use crate::function::{Binding, Function};
 use crate::missed::Missed;
 use crate::options::Options;
+use crate::returns::returns;
+use crate::safety;
 use crate::words::{CLOCKS, Words};
 
 /// Everything the expansion needs to know.
@@ -31,6 +29,10 @@ pub(crate) struct Operation {
     pub(crate) compares_self: bool,
     /// Whether `skip_all` or `fingerprint` leaves out all arguments.
     pub(crate) compares_nothing: bool,
+    /// The arguments and generic parameters in `skip(…)`.
+    pub(crate) skipped: Vec<Ident>,
+    /// The transactions in `outside_tx(…)`.
+    pub(crate) outside_tx: Vec<Ident>,
     pub(crate) arguments: Vec<Argument>,
     /// The arguments that are not compared, although nothing leaves them out.
     pub(crate) missed: Vec<Missed>,
@@ -46,8 +48,11 @@ pub(crate) enum Name {
 }
 
 /// A name bound by the function's arguments, and what it is used for.
+#[expect(clippy::struct_excessive_bools, reason = "these are separate facts, and not the states of one value")]
 pub(crate) struct Argument {
     pub(crate) binding: Binding,
+    /// Whether `skip`, `skip_all`, `fingerprint`, `tx` or `outside_tx` leaves the argument out of the fingerprint.
+    pub(crate) is_skipped: bool,
     /// Whether the argument is part of the fingerprint.
     pub(crate) is_fingerprinted: bool,
     /// Whether the argument is the key or an element of it, and its non-key fields are part of the fingerprint.
@@ -65,19 +70,23 @@ impl Operation {
         let returns = returns(&function)?;
 
         let has_self = function.sig.receiver().is_some();
-        let fingerprint = fingerprint(&mut args)?;
+        let fingerprint = fingerprint(&mut args, &function)?;
         let compares_nothing = args.skip_all.is_some() || fingerprint.is_some();
         if !compares_nothing {
             require_visible_arguments(&function)?;
         }
         let (bindings, mut missed) = function.take_bindings();
         let skipped = args.skip.map(|skip| skip.value.0).unwrap_or_default();
-        require_skipped_arguments(&skipped, &bindings, &missed, has_self)?;
-        let mut arguments = select_fingerprinted(bindings, &skipped, options.tx.as_ref(), compares_nothing)?;
+        let outside_tx = args.outside_tx.map(|list| list.value.0).unwrap_or_default();
+        // `skip` also accepts the receiver and the generic parameters.
+        let is_argument = |name: &&Ident| !(has_self && *name == "self" || function.has_parameter(name));
+        require_arguments(skipped.iter().filter(is_argument).chain(&outside_tx), &bindings, &missed)?;
+        let left_out: Vec<_> = skipped.iter().chain(&outside_tx).collect();
+        let mut arguments = select_fingerprinted(bindings, &left_out, options.tx.as_ref(), compares_nothing)?;
 
         let compares_self = has_self && !compares_nothing && !skipped.iter().any(|name| name == "self");
         let scope = args.scope.map(|scope| scope.value);
-        let left_out: Vec<_> = scope.iter().flat_map(elements).chain(&skipped).collect();
+        let left_out: Vec<_> = scope.iter().flat_map(elements).chain(left_out).collect();
         missed.retain(|missed| !compares_nothing && !left_out.iter().any(|name| is_same(name, &missed.ident)));
         // An element of the key is compared by its name, so either of two `#[cfg]` arguments is.
         missed.retain(|missed| !(missed.is_repeated && elements(&key).any(|name| *name == missed.ident)));
@@ -89,14 +98,40 @@ impl Operation {
             argument.is_fingerprinted = argument.is_key || !is_scope;
         }
 
-        let engine = args.engine.map(|engine| engine.value);
+        let mut operation = Self {
+            krate: args.krate.map_or_else(|| parse_quote!(::idem), |krate| krate.value),
+            name,
+            engine: args.engine.map(|engine| engine.value),
+            key,
+            scope,
+            fingerprint,
+            options,
+            compares_self,
+            compares_nothing,
+            skipped,
+            outside_tx,
+            arguments,
+            missed,
+            returns,
+            function,
+        };
+        operation.read_expressions()?;
+        safety::check(&operation)?;
+        if let Some(detach) = &mut operation.options.detach {
+            detach.hold_unnamed(&mut operation.function)?;
+        }
+        Ok(operation)
+    }
+
+    /// Validates the attribute's expressions, and marks the arguments that they use.
+    fn read_expressions(&mut self) -> Result<()> {
         let expressions = [
-            ("key", Some(&key)),
-            ("scope", scope.as_ref()),
-            ("fingerprint", fingerprint.as_ref()),
-            ("policy", options.policy.as_ref()),
-            ("engine", engine.as_ref()),
-            ("recover", options.recover.as_ref()),
+            ("key", Some(&self.key)),
+            ("scope", self.scope.as_ref()),
+            ("fingerprint", self.fingerprint.as_ref()),
+            ("policy", self.options.policy.as_ref()),
+            ("engine", self.engine.as_ref()),
+            ("recover", self.options.recover.as_ref()),
         ];
         for (keyword, expr) in expressions {
             let Some(expr) = expr else { continue };
@@ -106,28 +141,13 @@ impl Operation {
             }
             if keyword == "key" {
                 require_stable(&words)?;
-                require_mention(&words, expr, &arguments, has_self)?;
+                require_mention(&words, expr, &self.arguments, self.function.sig.receiver().is_some())?;
             }
-            for argument in &mut arguments {
+            for argument in &mut self.arguments {
                 argument.is_used |= words.mentions(&argument.binding.ident);
             }
         }
-
-        Ok(Self {
-            krate: args.krate.map_or_else(|| parse_quote!(::idem), |krate| krate.value),
-            name,
-            engine,
-            key,
-            scope,
-            fingerprint,
-            options,
-            compares_self,
-            compares_nothing,
-            arguments,
-            missed,
-            returns,
-            function,
-        })
+        Ok(())
     }
 }
 
@@ -163,8 +183,18 @@ impl Operation {
 
     /// Returns whether `is_compared` holds for any element of the key.
     pub(crate) fn compares_key(&self) -> bool {
-        self.compares_self && elements(&self.key).any(|name| name == "self")
-            || self.arguments.iter().any(|arg| arg.is_key)
+        self.compares_self && self.has_self_as_key() || self.arguments.iter().any(|arg| arg.is_key)
+    }
+
+    /// Returns whether `self` is used whole as the key or as an element of it.
+    pub(crate) fn has_self_as_key(&self) -> bool {
+        elements(&self.key).any(|name| name == "self")
+    }
+
+    /// Returns the identifiers in the key, the scope and the `fingerprint` expression, which tell calls apart.
+    pub(crate) fn identifying_words(&self) -> Words {
+        let Self { key, scope, fingerprint, .. } = self;
+        Words::new(quote!(#key, #scope, #fingerprint))
     }
 }
 
@@ -216,97 +246,11 @@ fn name(explicit: Option<LitStr>, function: &Function) -> Result<Name> {
     }
 }
 
-/// Returns the function's return type. The compiler checks that it is a suitable `Result`.
-fn returns(function: &Function) -> Result<Type> {
-    let Some(ty) = function.output() else {
-        return Err(Error::new(
-            function.sig.ident.span(),
-            "an idempotent function must return a `Result` to report conflicts: write `-> Result<(), E>` with `E: \
-             From<idem::Error>`",
-        ));
-    };
-    // Reject a borrowed result here. The compiler's own error would point at the attribute, and only say that
-    // `Deserialize` is "not general enough".
-    if let Some(ok_type) = first_type_argument(ty) {
-        let mut borrows = Borrows(None);
-        borrows.visit_type(ok_type);
-        if let Some(reference) = borrows.0 {
-            return Err(Error::new(
-                reference.and_token.span,
-                format!("a stored result must own its data: return {}", suggest_owned(&reference.elem)),
-            ));
-        }
-    }
-    let mut ty = ty.clone();
-    infer_opaque(&mut ty);
-    Ok(ty)
-}
-
-/// Returns the `T` of `Result<T, E>`, or of a similar alias.
-fn first_type_argument(ty: &Type) -> Option<&Type> {
-    match ty {
-        Type::Group(group) => first_type_argument(&group.elem),
-        Type::Paren(paren) => first_type_argument(&paren.elem),
-        Type::Path(path) => match &path.path.segments.last()?.arguments {
-            PathArguments::AngleBracketed(list) => list.args.iter().find_map(|argument| match argument {
-                GenericArgument::Type(ty) => Some(ty),
-                _ => None,
-            }),
-            _ => None,
-        },
-        _ => None,
-    }
-}
-
-/// Finds the first reference in a type.
-struct Borrows<'ast>(Option<&'ast TypeReference>);
-
-impl<'ast> Visit<'ast> for Borrows<'ast> {
-    fn visit_type_reference(&mut self, reference: &'ast TypeReference) {
-        self.0.get_or_insert(reference);
-    }
-
-    fn visit_path_segment(&mut self, segment: &'ast PathSegment) {
-        // `PhantomData` stores no value, so a reference inside it is harmless.
-        if segment.ident != "PhantomData" {
-            visit::visit_path_segment(self, segment);
-        }
-    }
-}
-
-/// Suggests an owned replacement for a reference to `ty`.
-fn suggest_owned(ty: &Type) -> String {
-    match ty {
-        Type::Path(path) if path.path.is_ident("str") => "`String`".to_owned(),
-        Type::Slice(_) => "a `Vec`".to_owned(),
-        _ => "the value itself".to_owned(),
-    }
-}
-
-/// Replaces each `impl Trait` with `_`, because `impl Trait` is not allowed in a function body.
-fn infer_opaque(ty: &mut Type) {
-    match ty {
-        Type::ImplTrait(_) => *ty = parse_quote!(_),
-        Type::Group(group) => infer_opaque(&mut group.elem),
-        Type::Paren(paren) => infer_opaque(&mut paren.elem),
-        Type::Tuple(tuple) => tuple.elems.iter_mut().for_each(infer_opaque),
-        Type::Path(path) => {
-            for segment in &mut path.path.segments {
-                let PathArguments::AngleBracketed(list) = &mut segment.arguments else { continue };
-                for argument in &mut list.args {
-                    if let GenericArgument::Type(ty) = argument {
-                        infer_opaque(ty);
-                    }
-                }
-            }
-        }
-        _ => {}
-    }
-}
-
 /// Takes the `fingerprint` expression, and checks that at most one of `fingerprint`, `skip` and `skip_all` is given.
-fn fingerprint(args: &mut Args) -> Result<Option<Expr>> {
-    let lists = [args.skip.as_ref().map(|skip| &skip.keyword), args.fingerprint.as_ref().map(|arg| &arg.keyword)];
+fn fingerprint(args: &mut Args, function: &Function) -> Result<Option<Expr>> {
+    // Neither `skip_all` nor `fingerprint` covers the generic parameters, so a `skip` of only those is no conflict.
+    let skip = args.skip.as_ref().filter(|skip| skip.value.0.iter().any(|name| !function.has_parameter(name)));
+    let lists = [skip.map(|skip| &skip.keyword), args.fingerprint.as_ref().map(|arg| &arg.keyword)];
     if let (Some(all), [Some(list), _] | [_, Some(list)]) = (&args.skip_all, lists) {
         let message = if list == "skip" {
             "`skip` and `skip_all` cannot be used together"
@@ -321,65 +265,39 @@ fn fingerprint(args: &mut Args) -> Result<Option<Expr>> {
     Ok(args.fingerprint.take().map(|arg| arg.value))
 }
 
-/// Checks that each name in `skip` is an argument.
-fn require_skipped_arguments(skipped: &[Ident], bindings: &[Binding], missed: &[Missed], has_self: bool) -> Result<()> {
-    for name in skipped {
-        let mut arguments =
-            bindings.iter().map(|binding| &binding.ident).chain(missed.iter().map(|missed| &missed.ident));
-        // The receiver is always skipped, but `skip(self)` is accepted because users know it from `tracing`.
-        let exists = has_self && name == "self" || arguments.any(|argument| is_same(argument, name));
-        if !exists {
-            return Err(unknown_skip(name, bindings));
-        }
-    }
-    Ok(())
+/// Checks that each of `names` is an argument.
+fn require_arguments<'a>(
+    mut names: impl Iterator<Item = &'a Ident>,
+    bindings: &[Binding],
+    missed: &[Missed],
+) -> Result<()> {
+    let arguments = || bindings.iter().map(|binding| &binding.ident).chain(missed.iter().map(|missed| &missed.ident));
+    let unknown = names.find(|name| !arguments().any(|argument| is_same(argument, name)));
+    unknown.map_or(Ok(()), |name| Err(unknown_skip(name, bindings)))
 }
 
 /// Determines which bindings are part of the fingerprint, and validates `tx`.
 fn select_fingerprinted(
     bindings: Vec<Binding>,
-    skipped: &[Ident],
+    left_out: &[&Ident],
     tx: Option<&Ident>,
     compares_nothing: bool,
 ) -> Result<Vec<Argument>> {
     if let Some(tx) = tx
-        && !bindings
-            .iter()
-            .any(|binding| is_same(&binding.ident, tx) && (binding.mut_referent.is_some() || binding.is_shared))
+        && !bindings.iter().any(|binding| is_same(&binding.ident, tx) && (binding.is_mutable || binding.is_shared))
     {
         return Err(Tx::invalid(tx));
     }
-    let is_left_out = |binding: &Binding| skipped.iter().chain(tx).any(|name| is_same(&binding.ident, name));
-    let is_fingerprinted = |binding: &Binding| !compares_nothing && !is_left_out(binding);
-    if let Some(mutable) = bindings.iter().find(|binding| binding.mut_referent.is_some() && is_fingerprinted(binding)) {
-        return Err(unskipped_mut(mutable));
-    }
+    let is_left_out = |binding: &Binding| left_out.iter().copied().chain(tx).any(|name| is_same(&binding.ident, name));
     let argument = |binding| {
-        let is_fingerprinted = is_fingerprinted(&binding);
-        Argument { binding, is_fingerprinted, is_key: false, is_used: is_fingerprinted }
+        let is_skipped = compares_nothing || is_left_out(&binding);
+        let is_fingerprinted = !is_skipped;
+        Argument { binding, is_skipped, is_fingerprinted, is_key: false, is_used: is_fingerprinted }
     };
     Ok(bindings.into_iter().map(argument).collect())
 }
 
-/// Returns the error for an `&mut` argument that is not skipped.
-fn unskipped_mut(binding: &Binding) -> Error {
-    let ident = &binding.ident;
-    let message = if binding.mutates("Transaction") || binding.mutates("Connection") {
-        format!(
-            "write `tx = {ident}` to commit the result in this transaction; if idem does not support its driver, \
-             take the pool instead of `{ident}` and commit inside the body; if the function is already deployed, \
-             `tx` needs a migration"
-        )
-    } else {
-        format!(
-            "an `&mut` argument must be skipped, because a replay does not repeat mutations: write `skip({ident})`, \
-             and complete any changes inside the body"
-        )
-    };
-    Error::new(ident.span(), message)
-}
-
-fn is_same(a: &Ident, b: &Ident) -> bool {
+pub(crate) fn is_same(a: &Ident, b: &Ident) -> bool {
     a.unraw() == b.unraw()
 }
 

@@ -6,6 +6,7 @@ use quote::quote;
 mod boxed;
 mod derive;
 mod mistakes;
+mod safety;
 
 /// Returns the formatted expansion, without the prefix of its locals.
 fn expand(args: TokenStream, item: TokenStream) -> String {
@@ -119,7 +120,7 @@ fn an_argument_used_as_the_key_adds_its_own_fingerprint_unless_skipped() {
     assert_eq!(call(quote!(key = a, skip_all)), ".key_only(&a)");
     assert_eq!(call(quote!(key = self, skip(a, b))), ".key(&self) .arg(&c)");
     assert_eq!(call(quote!(key = self, skip(self, a, b))), ".key_only(&self) .arg(&c)");
-    assert_eq!(call(quote!(key = self.id, skip(a, b))), ".key_only(&self.id) .arg(&c)");
+    assert_eq!(call(quote!(key = self.id, skip(self, a, b))), ".key_only(&self.id) .arg(&c)");
 }
 
 #[test]
@@ -189,7 +190,7 @@ fn opaque_types_are_inferred() {
 #[test]
 fn attributes_stay_and_inner_ones_move_out() {
     let expansion = expand_to_line(
-        quote!(name = "n", key = self.id),
+        quote!(name = "n", key = self.id, skip(self)),
         quote! {
             /// Docs.
             #[must_use]

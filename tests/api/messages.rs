@@ -15,15 +15,6 @@ async fn r#match(id: u8) -> Result<u8, Error> {
     Ok(id)
 }
 
-struct Email;
-
-impl Email {
-    #[idempotent(key = id)]
-    async fn send(id: u8) -> Result<u8, Error> {
-        Ok(id)
-    }
-}
-
 #[tokio::test]
 async fn without_an_engine_the_error_names_the_macro_for_tests() {
     assert!(Engine::try_current().is_none());
@@ -144,11 +135,16 @@ async fn a_handler_that_hangs_after_its_client_left_is_reported() {
 }
 
 #[tokio::test]
-async fn an_associated_function_without_a_name_is_reported_once_and_keeps_its_records() {
+async fn a_nested_function_without_a_name_is_reported_once_and_keeps_its_records() {
+    #[idempotent(key = id)]
+    async fn send(id: u8) -> Result<u8, Error> {
+        Ok(id)
+    }
+
     let (log, _logging) = Log::start();
     let engine = Engine::in_memory();
     for _ in 0..2 {
-        with_engine(engine.clone(), async { (r#match(1).await.unwrap(), Email::send(1).await.unwrap()) }).await;
+        with_engine(engine.clone(), async { (r#match(1).await.unwrap(), send(1).await.unwrap()) }).await;
     }
     let log = log.text();
     let warnings: Vec<_> = log.lines().filter(|line| line.contains("set `name`")).collect();

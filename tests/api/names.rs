@@ -109,31 +109,27 @@ async fn calls_without_the_attribute_may_share_a_name() {
     with_engine(engine, first::charge(5)).await.unwrap();
 }
 
-struct Orders;
-
-impl Orders {
-    #[idempotent(key = id)]
-    async fn weigh(id: u64) -> Result<u64, Error> {
-        Ok(id)
-    }
-}
-
-trait Weigh {
-    async fn weigh(id: u64) -> Result<u64, Error>;
-}
-
-impl Weigh for u8 {
-    #[idempotent(key = id)]
-    async fn weigh(id: u64) -> Result<u64, Error> {
-        Ok(id)
-    }
-}
-
 #[tokio::test]
-async fn associated_functions_with_the_same_module_and_name_are_a_configuration_error() {
+async fn nested_functions_with_the_same_module_and_name_are_a_configuration_error() {
+    async fn order(id: u64) -> Result<u64, Error> {
+        #[idempotent(key = id)]
+        async fn weigh(id: u64) -> Result<u64, Error> {
+            Ok(id)
+        }
+        weigh(id).await
+    }
+
+    async fn parcel(id: u64) -> Result<u64, Error> {
+        #[idempotent(key = id)]
+        async fn weigh(id: u64) -> Result<u64, Error> {
+            Ok(id)
+        }
+        weigh(id).await
+    }
+
     with_engine(Engine::in_memory(), async {
-        assert_eq!(Orders::weigh(1).await.unwrap(), 1);
-        let error = u8::weigh(1).await.unwrap_err();
+        assert_eq!(order(1).await.unwrap(), 1);
+        let error = parcel(1).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Config);
         assert!(
             error.to_string().starts_with("api::names::weigh: two functions have this name: tests/api/names.rs:"),

@@ -37,8 +37,8 @@ impl Names {
             tracing::warn!(
                 operation = site.name,
                 location = %site.location,
-                "the default name omits the enclosing type or function, so a namesake in this module would share its \
-                 records; set `name` to this operation name to keep the records, and give any namesake another"
+                "the default name omits the enclosing function, so a namesake in this module would share its records; \
+                 set `name` to this operation name to keep the records, and give any namesake another"
             );
         }
         // Functions from one macro call have the same location, so compare the sites themselves.

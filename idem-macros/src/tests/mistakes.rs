@@ -35,15 +35,6 @@ fn a_borrowed_result_is_an_error() {
 }
 
 #[test]
-fn the_error_for_a_transaction_argument_suggests_tx_and_not_skip() {
-    for ty in [quote!(Transaction<'_>), quote!(sqlx::Transaction<'_, Postgres>), quote!(PgConnection)] {
-        let message = error(quote!(key = id), quote! { async fn f(tx: &mut #ty, id: u8) -> R { todo!() } });
-        assert!(message.starts_with("write `tx = tx` to commit the result in"), "{message}");
-        assert!(!message.contains("skip"), "{message}");
-    }
-}
-
-#[test]
 fn tx_rejects_incompatible_options_and_must_name_a_reference_argument() {
     let with = |args: TokenStream| {
         error(quote!(key = id, #args), quote! { async fn f(tx: &mut PgConnection, id: u8) -> R { todo!() } })

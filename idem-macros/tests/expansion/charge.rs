@@ -29,3 +29,4 @@ async fn charge(
     });
     call.run_pinned(&returns, body).await
 }
+const _: () = ();

@@ -17,6 +17,7 @@ mod drop_order;
 mod error_types;
 mod fingerprint;
 mod generics;
+mod guards;
 mod judged_errors;
 mod map_err;
 mod patterns;

@@ -37,7 +37,7 @@ impl Orders {
     /// # Errors
     ///
     /// Returns any error from idem.
-    #[idempotent(name = "orders.pinned", key = self.shop)]
+    #[idempotent(name = "orders.pinned", key = self.shop, skip(self))]
     pub async fn pinned(self: Pin<&mut Self>) -> Result<u64, Error> {
         Ok(self.shop)
     }

@@ -1,4 +1,4 @@
-//! Arguments that the fingerprint misses. This crate denies warnings, so each function without an `#[expect]` has none.
+//! Patterns and `#[cfg]` arguments that the fingerprint would miss, in the forms that compile.
 
 use async_trait::async_trait;
 use idem::{Error, idempotent};
@@ -15,12 +15,6 @@ macro_rules! first {
 
 #[async_trait]
 trait Pay: Sync {
-    #[expect(deprecated)]
-    #[idempotent(name = "pattern", key = id)]
-    async fn pattern(&self, id: u8, Charge { cents }: &Charge) -> Result<u64, Error> {
-        Ok(*cents)
-    }
-
     #[idempotent(name = "skipped", key = id, skip(cents))]
     async fn skipped(&self, id: u8, Charge { cents }: &Charge, _: &Charge, _: u8) -> Result<u64, Error> {
         Ok(*cents)
@@ -41,9 +35,7 @@ trait Pay: Sync {
         Ok(tenant)
     }
 
-    /// If `part` were a derived key, its other fields would not be compared.
-    #[expect(deprecated)]
-    #[idempotent(name = "in_key", key = (id, part))]
+    #[idempotent(name = "in_key", key = (id, part), skip(part))]
     async fn in_key(&self, id: u8, &part: &u64) -> Result<u64, Error> {
         Ok(part)
     }
@@ -51,8 +43,7 @@ trait Pay: Sync {
 
 impl Pay for () {}
 
-#[expect(deprecated)]
-#[idempotent(key = id)]
+#[idempotent(key = id, skip(cents))]
 async fn second(id: u8, #[cfg(not(test))] cents: u32, #[cfg(test)] cents: u64) -> Result<u64, Error> {
     Ok(cents)
 }
@@ -67,19 +58,16 @@ async fn first(id: u8, #[cfg(test)] cents: u64, #[cfg(not(test))] cents: u32) ->
     Ok(cents)
 }
 
-#[expect(deprecated)]
-#[idempotent(key = id)]
+#[idempotent(key = id, skip(cents))]
 async fn in_macro(id: u8, first!(cents): (u64, u8)) -> Result<u64, Error> {
     Ok(cents)
 }
 
-/// Comparing these arguments would make the retries of calls from earlier releases mismatch.
 #[tokio::test]
-async fn an_argument_that_causes_a_warning_stays_out_of_the_fingerprint() {
+async fn a_pattern_or_repeated_name_is_either_compared_or_left_out_explicitly() {
     idem::test_engine!();
     for cents in [100, 999] {
         let charge = Charge { cents };
-        assert_eq!(().pattern(1, &charge).await, Ok(100));
         assert_eq!(second(1, cents).await, Ok(100));
         assert_eq!(in_macro(1, (cents, 0)).await, Ok(100));
 

@@ -31,20 +31,20 @@ impl Orders {
         Ok(self.shop)
     }
 
-    #[idempotent(name = "orders.owned", key = self.shop)]
+    #[idempotent(name = "orders.owned", key = self.shop, skip(self))]
     async fn owned(self) -> Result<u64, Error> {
         ran();
         Ok(self.shop)
     }
 
-    #[idempotent(name = "orders.owned_mut", key = self.shop)]
+    #[idempotent(name = "orders.owned_mut", key = self.shop, skip(self))]
     async fn owned_mut(mut self) -> Result<u64, Error> {
         ran();
         self.shop += 1;
         Ok(self.shop)
     }
 
-    #[idempotent(name = "orders.boxed", key = self.shop)]
+    #[idempotent(name = "orders.boxed", key = self.shop, skip(self))]
     async fn boxed(self: Box<Self>) -> Result<u64, Error> {
         ran();
         Ok(self.shop)

@@ -135,7 +135,7 @@ trait Local {
 
 #[async_trait(?Send)]
 impl Local for Orders {
-    #[idempotent(name = "local.own", key = self.0)]
+    #[idempotent(name = "local.own", key = self.0, skip(self))]
     async fn own(mut self, by: u64) -> Result<u64, Error> {
         ran();
         self.0 += by;
