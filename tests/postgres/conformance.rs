@@ -28,8 +28,6 @@ async fn start() -> Option<(Postgres, PgPool, PostgresStore)> {
 async fn the_store_passes_the_conformance_suite() {
     let Some((_server, _, store)) = start().await else { return };
     conformance::all(&store).await;
-    conformance::withdraw::all(&store).await;
-    conformance::amend::all(&store).await;
 }
 
 #[tokio::test]
@@ -37,8 +35,6 @@ async fn batches_pass_the_conformance_suite() {
     let Some((server, _, _)) = start().await else { return };
     let store = crowded::Crowded::new(&server.url());
     conformance::all(&store).await;
-    conformance::withdraw::all(&store).await;
-    conformance::amend::all(&store).await;
     assert!(store.batches().await > 100);
 }
 

@@ -248,7 +248,7 @@ async fn a_running_call_is_forgotten_only_by_force_and_then_fenced_out() {
     assert_eq!(next.expect("it runs"), (1, false));
     let (_, fence) = status(&engine).await;
     assert!(matches!(forget(Expected::Completed(fence)).await, AmendReply::Amended(_)));
-    assert_eq!(status(&engine).await.0, Status::Released);
+    assert_eq!(engine.inspect(&identity()).await.expect("a reply"), InspectReply::Absent);
 }
 
 #[tokio::test]

@@ -10,10 +10,10 @@ use crate::journal::{SECOND, Time};
 pub(crate) const FIRST_KEY: u32 = 1_000_000_000;
 /// How long a worker waits for the provider.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(1);
-/// How long after a call began the provider still accepts its refund, if that refund [meets an upgrade](is_upgrading).
+/// How long after a call began the provider still accepts its refund, if the [scanning job](is_scanned) settles it.
 ///
-/// `with_provider_key` assumes that the wait outlasts any request. A frozen worker or a slow host can outlast a few
-/// seconds, so here the provider enforces the assumption. The other refunds don't need it.
+/// The job assumes that its wait outlasts any request. A frozen worker or a slow host can outlast a few seconds, so
+/// here the provider enforces the assumption. The other refunds don't need it.
 pub(crate) const LIFETIME: Time = 3 * SECOND;
 /// How old an attempt must be before the scanning job looks it up.
 pub(crate) const AGE: Duration = Duration::from_micros((LIFETIME + SECOND).unsigned_abs());
@@ -32,9 +32,8 @@ impl Operation {
     }
 }
 
-/// Returns whether a refund meets a service in the middle of its upgrade to `recover_after`. The scanning job then
-/// settles it too, and every second worker calls it with `with_provider_key` and without `recover`.
-pub(crate) fn is_upgrading(key: u32) -> bool {
+/// Returns whether the scanning job settles a refund too, in a race with its `recover`.
+pub(crate) fn is_scanned(key: u32) -> bool {
     key.is_multiple_of(3)
 }
 

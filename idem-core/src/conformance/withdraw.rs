@@ -1,7 +1,7 @@
 //! Conformance scenarios for withdrawing a claim with [`Release::unused`].
 //!
-//! These are optional, so [`conformance::all`](super::all) does not run them. A store that fails them treats a
-//! withdrawn claim like a failed attempt, which counts toward `max_attempts` and binds the key to its arguments.
+//! A store that fails them treats a withdrawn claim like a failed attempt, which counts toward `max_attempts` and binds
+//! the key to its arguments.
 
 use crate::protocol::{Claim, ClaimReply, CompleteReply, GivenUp, InspectReply, OnCrash, Release, RenewReply, Status};
 use crate::record::{Fence, Origin};

@@ -5,9 +5,7 @@ use std::time::Duration;
 
 use idem_core::protocol::{AmendReply, Expected, InspectReply, Inspection, List, Page, Step, Stored};
 use idem_core::store::{RecordStore, StoreError};
-use idem_core::{
-    CachedStore, Engine, Error, ErrorKind, Errors, Fallback, Identity, Key, MemoryStore, Policy, conformance,
-};
+use idem_core::{CachedStore, Engine, Error, ErrorKind, Errors, Fallback, Identity, Key, MemoryStore, Policy};
 
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -29,12 +27,6 @@ async fn known(engine: &Engine) -> Inspection {
 
 fn cached() -> CachedStore<MemoryStore> {
     CachedStore::new(MemoryStore::new(), 1 << 20, DAY)
-}
-
-#[tokio::test(start_paused = true)]
-async fn amendments_conform_in_memory_and_through_a_cache() {
-    conformance::amend::all(&MemoryStore::new()).await;
-    conformance::amend::all(&cached()).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -17,12 +17,6 @@ async fn the_memory_store_conforms() {
     conformance::all(&MemoryStore::new()).await;
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_withdrawn_claim_leaves_only_its_tokens() {
-    conformance::withdraw::all(&MemoryStore::new()).await;
-    conformance::withdraw::all(&CachedStore::new(MemoryStore::new(), 1 << 20, Duration::from_secs(60))).await;
-}
-
 #[tokio::test]
 async fn the_memory_store_conforms_on_the_real_clock() {
     conformance::all(&MemoryStore::new()).await;

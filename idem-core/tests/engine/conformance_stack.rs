@@ -6,7 +6,7 @@ use std::{env, thread};
 
 use idem_core::protocol::{List, Page, Step, Stored};
 use idem_core::store::{RecordStore, StoreError};
-use idem_core::{Identity, MemoryStore, Store, conformance};
+use idem_core::{Identity, MemoryStore, conformance};
 
 /// Release 0.1.15 needs 1,540 KiB on x86-64, and a test's thread has 2,048.
 const STACK: usize = 1600 * 1024;
@@ -38,18 +38,12 @@ impl RecordStore for LargeFutures {
     }
 }
 
-async fn all_suites(store: &impl Store) {
-    conformance::all(store).await;
-    conformance::withdraw::all(store).await;
-    conformance::amend::all(store).await;
-}
-
 #[test]
 #[ignore = "the next test runs it as a process, because a stack overflow aborts"]
 fn on_a_limited_stack() {
     #[tokio::main(flavor = "current_thread", start_paused = true)]
     async fn run() {
-        all_suites(&LargeFutures(MemoryStore::new())).await;
+        conformance::all(&LargeFutures(MemoryStore::new())).await;
     }
     thread::Builder::new().stack_size(STACK).spawn(run).unwrap().join().unwrap();
 }

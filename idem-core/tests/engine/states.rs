@@ -286,7 +286,7 @@ async fn an_exhausted_key_runs_again_once_an_operator_frees_it() {
         }
         assert_eq!(attempt(pay(&engine)).await, Err(ErrorKind::Exhausted));
         free(&engine, forget).await;
-        assert_eq!(attempt(pay(&engine)).await, Ok((1, crashed)));
+        assert_eq!(attempt(pay(&engine)).await, Ok((1, crashed && !forget)));
     }
 }
 
@@ -386,11 +386,8 @@ async fn an_oversized_final_error_fails_duplicates_with_result_not_kept() {
 #[tokio::test(start_paused = true)]
 async fn a_crash_that_an_operator_freed_is_remembered_beyond_the_retention() {
     let engine = engine(REFUSING.retention(Duration::from_millis(1)));
-    for forget in [false, true] {
-        crashes(pay(&engine)).await;
-        free(&engine, forget).await;
-        sleep(Duration::from_secs(86_400)).await;
-        assert_eq!(attempt(pay(&engine)).await, Ok((1, true)));
-        sleep(Duration::from_secs(1)).await;
-    }
+    crashes(pay(&engine)).await;
+    free(&engine, false).await;
+    sleep(Duration::from_secs(86_400)).await;
+    assert_eq!(attempt(pay(&engine)).await, Ok((1, true)));
 }

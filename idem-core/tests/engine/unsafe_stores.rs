@@ -24,10 +24,7 @@ async fn assert_found(mistakes: &[(Mistake, &str)]) {
     for &(mistake, expected) in mistakes {
         for seed in 0..SEEDS {
             let table = table(Some(mistake), seed);
-            let failure = failure_of(async {
-                conformance::all(&table).await;
-                conformance::amend::all(&table).await;
-            });
+            let failure = failure_of(conformance::all(&table));
             let failure = failure.await.unwrap_or_else(|| panic!("{mistake:?} passes with seed {seed}"));
             assert!(failure.contains(expected), "{mistake:?} with seed {seed}: {failure}");
             assert!(!failure.contains("too slow"), "{mistake:?} with seed {seed}: {failure}");
@@ -40,8 +37,6 @@ async fn a_correct_table_with_a_small_limit_passes() {
     for seed in 0..SEEDS {
         let table = table(None, seed);
         conformance::all(&table).await;
-        conformance::withdraw::all(&table).await;
-        conformance::amend::all(&table).await;
     }
 }
 

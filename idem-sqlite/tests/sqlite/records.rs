@@ -20,8 +20,6 @@ async fn conforms(journal_mode: &str) {
     db.run(&format!("PRAGMA journal_mode = {journal_mode}"));
     let store = db.store();
     conformance::all(&store).await;
-    conformance::withdraw::all(&store).await;
-    conformance::amend::all(&store).await;
     let mode: String = db.connect().query_row("PRAGMA journal_mode", [], |row| row.get(0)).unwrap();
     assert_eq!(mode, journal_mode);
 }

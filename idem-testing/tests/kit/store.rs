@@ -20,7 +20,6 @@ async fn call(engine: &Engine, key: &str) -> Result<Outcome<()>, Error> {
 #[tokio::test(start_paused = true)]
 async fn conforms_without_faults() {
     conformance::all(&FaultyStore::new(MemoryStore::new())).await;
-    conformance::amend::all(&FaultyStore::new(MemoryStore::new())).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -50,7 +50,7 @@ async fn a_lookup_sees_the_old_key_and_changes_it_once() {
         keys.borrow_mut().push(format!("{label}{suffix}"));
     };
     let lookup = async || {
-        note("charge", PayError::Provider).await;
+        note("charge", PayError::Unreachable).await;
         Ok(None)
     };
     for _ in 0..2 {
@@ -128,7 +128,7 @@ async fn only_a_changed_key_has_a_record() {
         let page = engine.list(Some("idem.provider_key".into())).next_page().await.expect("a page");
         page.unwrap_or_default().len()
     };
-    pay(&engine, &payments, "visa", Event::TimeoutBefore).await.unwrap_err();
+    pay(&engine, &payments, "visa", Event::Unreachable).await.unwrap_err();
     assert_eq!(records().await, 0);
     pay(&engine, &payments, "visa", Event::Decline).await.unwrap_err();
     assert_eq!(records().await, 1);

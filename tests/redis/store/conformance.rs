@@ -29,21 +29,6 @@ async fn a_store_that_only_uses_scripts_conforms() {
 }
 
 #[tokio::test]
-async fn a_withdrawn_claim_leaves_only_its_tokens() {
-    let server = RedisServer::start().expect("a private redis-server");
-    conformance::withdraw::all(&patient_store(&server.url())).await;
-}
-
-#[tokio::test]
-async fn amendments_conform_on_one_server_and_on_a_cluster() {
-    let server = server();
-    let cluster = Cluster::start(3, 0).expect("a private cluster");
-    for url in [server.url(), cluster.masters[0].url()] {
-        conformance::amend::all(&patient_store(&url)).await;
-    }
-}
-
-#[tokio::test]
 async fn a_replicated_store_confirms_only_what_it_holds() {
     let primary = server();
     let replica = server();

@@ -9,7 +9,7 @@ mod tests;
 use super::{Anomaly, Finding, History};
 use crate::fault::Kind;
 use crate::journal::{CallId, Event, Reply, Step, Time};
-use crate::payment::{Operation, is_upgrading};
+use crate::payment::Operation;
 
 /// A call whose request moved money.
 struct Transfer {
@@ -28,14 +28,12 @@ impl History {
         let violations = events.iter().filter_map(|event| violation(event, &transfers));
         let mut findings: Vec<_> = violations.map(|anomaly| Finding { key, anomaly, cause: None }).collect();
         for (first, second) in transfers.iter().zip(transfers.iter().skip(1)) {
-            let cause = self.lost_either_claim(first, second);
             findings.push(match operation {
-                Operation::Charge => Finding { key, anomaly: Anomaly::ChargedTwice, cause },
-                Operation::Refund => {
-                    // No fault excuses a repeat once every process has a stable provider key.
-                    let cause = cause.filter(|_| is_upgrading(key) && evades_lookup_and_key(first, second, events));
-                    Finding { key, anomaly: Anomaly::RefundedTwice, cause }
+                Operation::Charge => {
+                    Finding { key, anomaly: Anomaly::ChargedTwice, cause: self.lost_either_claim(first, second) }
                 }
+                // No fault excuses a repeat under a stable provider key.
+                Operation::Refund => Finding { key, anomaly: Anomaly::RefundedTwice, cause: None },
             });
         }
         findings
@@ -46,16 +44,6 @@ impl History {
         let lost_claim = |of: &Transfer| self.lost_write(of.worker, of.call, of.called, of.started, second.started);
         lost_claim(first).or_else(|| lost_claim(second).filter(|_| second.called < first.started))
     }
-}
-
-/// Returns whether a lost store could also defeat a refund's two other protections.
-///
-/// The lookup misses only a request that is still in flight. The provider key then reverts to an earlier one, which
-/// the provider has seen unless its request was lost. See "Storage" in `Attempt::with_provider_key`.
-fn evades_lookup_and_key(first: &Transfer, second: &Transfer, events: &[Event]) -> bool {
-    let is_earlier_rejection =
-        |event: &Event| matches!(event.step, Step::Rejected { .. } | Step::FoundNothing) && event.at < second.started;
-    second.started < first.moved && events.iter().any(is_earlier_rejection)
 }
 
 /// Returns the anomaly that `event` shows, if no fault can excuse it.

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use super::{Request, Response, Sender};
 use crate::journal::{CallId, Step, Writer, now};
-use crate::payment::{LIFETIME, Scenario, is_upgrading};
+use crate::payment::{LIFETIME, Scenario, is_scanned};
 
 #[derive(Debug)]
 pub(super) struct Ledger {
@@ -24,7 +24,7 @@ impl Ledger {
         match request {
             Request::Charge { sender, card, cents } => self.transfer(sender, &card, cents),
             Request::Refund { sender, key, payment, number, cents } => {
-                if is_upgrading(sender.call.key) && now() > sender.called + LIFETIME {
+                if is_scanned(sender.call.key) && now() > sender.called + LIFETIME {
                     return Response::Expired;
                 }
                 if let Some(&response) = self.responses.get(&key) {

@@ -9,7 +9,7 @@ use idem::{Engine, Fence, Identity};
 use super::Shop;
 use crate::error::PayError;
 use crate::journal::{CallId, Step};
-use crate::payment::{AGE, is_upgrading};
+use crate::payment::{AGE, is_scanned};
 
 const INTERVAL: Duration = Duration::from_secs(3);
 
@@ -27,7 +27,7 @@ impl Shop {
 
     async fn settle_refund(&self, id: &Identity, fence: Fence) -> Result<(), PayError> {
         let (payment, number) = parse_key(id).expect("a refund's key is a payment and a number");
-        if !is_upgrading(payment) {
+        if !is_scanned(payment) {
             return Ok(());
         }
         let job = CallId { key: payment, number: CallId::JOB };

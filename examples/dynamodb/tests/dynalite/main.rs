@@ -17,6 +17,4 @@ async fn the_store_passes_all_three_suites() {
     let dynalite = Dynalite::start().await;
     let store = dynalite.store();
     conformance::all(&store).await;
-    conformance::withdraw::all(&store).await;
-    conformance::amend::all(&store).await;
 }

@@ -69,6 +69,7 @@ async fn a_key_in_doubt_is_kept_although_an_earlier_release_has_restarted_the_nu
     let Move { switch, after, .. } = Move::with_key_2_in_doubt().await;
     reject(&switch).await;
     // Like release 0.1.6, this engine reads only the counter of the new store.
+    assert_eq!(decline(&after).await, Ok(key(0)));
     assert_eq!(fail(&after).await, Ok(key(1)));
     assert_eq!(switch.provider_key(&identity("pay"), LABEL).await, Ok(key(1)));
     assert_eq!(recover(&switch).await, [key(1), key(3)]);

@@ -106,7 +106,7 @@ pub(super) enum BodyExit {
     Kept,
     Rejected,
     Failed,
-    /// `with_provider_key` failed, after it had tried since the given time.
+    /// `with_stable_provider_key` failed, after it had tried since the given time.
     LacksProviderKey(Duration),
     InDoubt,
     Panicked,

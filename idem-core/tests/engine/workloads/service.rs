@@ -88,7 +88,7 @@ pub(super) enum Setting {
     Detach,
     Recover,
     RecoverAfter(Duration),
-    /// The body uses `with_provider_key`, and its provider deduplicates by that key.
+    /// The body uses `with_stable_provider_key`, and its provider deduplicates by that key.
     ProviderKey,
     /// The result is large enough to have a priority of its own, and costs the server more than other requests.
     LargeResult,

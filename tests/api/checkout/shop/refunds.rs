@@ -136,7 +136,13 @@ impl World for Refunds {
         if returns {
             let before = self.refunded().len();
             let began = Instant::now();
-            match self.refund(self.cents).await.expect("no crash") {
+            let mut result = self.refund(self.cents).await.expect("no crash");
+            // If a timeout or a crash has hidden the provider's reply to a key, this attempt only learns of it.
+            if matches!(result, Err(ShopError::Failed)) {
+                self.run_job(Duration::ZERO).await;
+                result = self.refund(self.cents).await.expect("no crash");
+            }
+            match result {
                 Ok(_) => {}
                 Err(ShopError::Idem(error)) if error.kind() == ErrorKind::Mismatch && before > 0 => {}
                 Err(error) => panic!("the refund is stuck: {error}"),
@@ -219,7 +225,7 @@ impl Refunds {
 #[tokio::test(start_paused = true)]
 async fn a_refund_under_a_later_key_is_not_repeated_after_the_store_is_lost() {
     let mut world = Refunds::new().await;
-    for event in [Event::RefundWithFault(Fault::Timeout), Event::Job, Event::Refund] {
+    for event in [Event::RefundWithFault(Fault::ServerError), Event::Job, Event::Refund] {
         world.apply(event).await;
     }
     world.engine = Engine::in_memory();

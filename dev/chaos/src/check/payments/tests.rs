@@ -8,7 +8,6 @@ use crate::setup::Setup;
 
 const CHARGE: u32 = FIRST_KEY;
 const REFUND: u32 = FIRST_KEY + 1;
-const UPGRADING_REFUND: u32 = FIRST_KEY + 5;
 const SLOT: usize = 70;
 
 /// A call's number, a time and a step.
@@ -82,22 +81,10 @@ fn one_restart_explains_one_repeated_charge() {
 }
 
 #[test]
-fn a_second_refund_needs_a_rejection_and_a_lost_claim_whose_request_is_in_flight() {
-    for (rejection, moved, harm, explained) in [
-        (rejects(0, 5), 14, Harm::LosesAll, true),
-        (rejects(0, 5), 14, Harm::Interrupts, false),
-        (rejects(0, 5), 12, Harm::LosesAll, false),
-        (rejects(0, 20), 14, Harm::LosesAll, false),
-        (vec![], 14, Harm::LosesAll, false),
-        (vec![(1, 10, Step::FoundNothing)], 14, Harm::LosesAll, true),
-        (vec![(2, 13, Step::FoundNothing)], 14, Harm::Interrupts, false),
-    ] {
-        let calls = [rejection, pays(1, 10, 10, moved), pays(2, 13, 13, 13)];
-        let stable = check(Setup::Redis, REFUND, &calls, fault(harm, SLOT, 11));
-        assert_eq!(stable, [(Anomaly::RefundedTwice, false)], "{harm:?}, {calls:?}");
-        let found = check(Setup::Redis, UPGRADING_REFUND, &calls, fault(harm, SLOT, 11));
-        assert_eq!(found, [(Anomaly::RefundedTwice, explained)], "{harm:?}, {calls:?}");
-    }
+fn no_fault_explains_a_second_refund() {
+    let calls = [rejects(0, 5), pays(1, 10, 10, 14), pays(2, 13, 13, 13)];
+    let found = check(Setup::Redis, REFUND, &calls, fault(Harm::LosesAll, SLOT, 11));
+    assert_eq!(found, [(Anomaly::RefundedTwice, false)]);
 }
 
 #[test]

@@ -8,7 +8,7 @@ use super::super::draw;
 use super::super::history::{BodyExit, History, Key, Settlement, Verdict};
 use super::super::process::Simulation;
 use super::super::service::Service;
-use super::payments::uses_a_fresh_key;
+use super::payments::{mark_of, uses_a_fresh_key};
 use super::planted::{REPLICATED, loss};
 use super::{Ruling, Run, broken};
 
@@ -24,9 +24,17 @@ type Falsification = fn(&mut Service, &mut History);
 /// Runs a service in which an order's first attempt is rejected, and its second one fails under a new provider key. A
 /// failover then brings the first attempt back, but the counter is on the other shard and survives. The job rejects the
 /// first attempt again, and the third one sends the key of the second.
-fn simulate() -> (Service, History) {
+fn simulate_with_lost_mark() -> (Service, History) {
     let service = draw::service(72_243_448);
     (service.clone(), Simulation::run(service).history)
+}
+
+/// Like [`simulate_with_lost_mark`], but as if the mark of the second failure had been on the other shard too.
+fn simulate() -> (Service, History) {
+    let (service, mut history) = simulate_with_lost_mark();
+    let mark = mark_of(&history.calls[LOST_CALL]);
+    history.key_mut(&mark).versions.retain(|version| version.exchange.is_some());
+    (service, history)
 }
 
 fn ruling(service: &Service, history: &History) -> Ruling {
@@ -45,6 +53,12 @@ fn lost_token(history: &History) -> Option<Token> {
 /// Returns the position of the failover among the versions of the order's record.
 fn position_of_loss(order: &Key) -> usize {
     order.versions.iter().position(|version| version.exchange.is_none()).expect("the failover has lost a write")
+}
+
+#[test]
+fn a_provider_key_may_be_reused_if_the_store_has_lost_its_mark() {
+    let (service, history) = simulate_with_lost_mark();
+    assert_eq!(ruling(&service, &history), Ruling::Excused("the store missed or lost the mark"));
 }
 
 #[test]

@@ -17,12 +17,12 @@ const DAILY_SEEDS: u64 = 20_000;
 const BLOCKED: &str = "a key is blocked only for a documented cause";
 const OTHER_ERROR: &str = "every other error has its documented cause";
 const FREE_KEY: &str = "no call conflicts while its key is free";
-const THREE_TIMEOUTS: &str = "`with_provider_key` tries for at least three timeouts";
+const THREE_TIMEOUTS: &str = "`with_stable_provider_key` tries for at least three timeouts";
 
 const NOT_RECOVERED: &str = "a call with `recover` finds its key blocked only if it was delayed";
 const CONFLICT: &str = "a call conflicts only with another call's claim that holds its key";
 const NOT_DURABLE: &str = "a call fails with `NotDurable` only if its confirmation was hindered";
-const THIRTY_TIMEOUTS: &str = "`with_provider_key` outlasts three timeouts of outage, and 30 of overload";
+const THIRTY_TIMEOUTS: &str = "`with_stable_provider_key` outlasts three timeouts of outage, and 30 of overload";
 const FALSE_OUTAGE: &str = "a call runs unprotected only if its shard is down";
 
 /// Returns the tally of a daily run whose seed 0 has the given history, and whose other seeds break no check.
