@@ -316,8 +316,8 @@ impl IdempotencyLayer {
     /// layer logs a warning at most once a minute. The default is 2 MiB.
     ///
     /// The layer reads the whole body into memory before it calls the handler, so a broken upload has no side effect
-    /// if the server reports it. Before 4.13, actix-web can report a truncated body as complete, and the handler then
-    /// runs with it.
+    /// if the server reports it. Before 1.13.1, hyper can report a reset HTTP/2 upload that has no `Content-Length` as
+    /// complete, and the handler then runs with it.
     ///
     /// An upload fails if no data arrives for five minutes. The size limit is independent of axum's `DefaultBodyLimit`,
     /// so raise both to accept larger bodies.
