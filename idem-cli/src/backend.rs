@@ -210,10 +210,11 @@ impl RedisOptions {
         if !self.seeds.is_empty() && !self.sentinels.is_empty() {
             return Err(Exit::Usage.because("--seeds and --sentinels cannot be combined"));
         }
-        let pem = |option, path: &Path| input::decode(option, input::file(option, path)?);
-        let roots = self.tls_ca.as_deref().map(|path| pem("--tls-ca", path)).transpose()?;
+        let roots = self.tls_ca.as_deref().map(|path| input::text_file("--tls-ca", path)).transpose()?;
         let client = match (&self.tls_cert, &self.tls_key) {
-            (Some(certificate), Some(key)) => Some((pem("--tls-cert", certificate)?, pem("--tls-key", key)?)),
+            (Some(certificate), Some(key)) => {
+                Some((input::text_file("--tls-cert", certificate)?, input::text_file("--tls-key", key)?))
+            }
             (None, None) => None,
             _ => return Err(Exit::Usage.because("--tls-cert and --tls-key must be given together")),
         };

@@ -8,6 +8,9 @@ use crate::json;
 
 pub(crate) const EXPECTED: &str = "expected an object as `idem ls --json` prints it";
 
+/// The byte order mark. Concatenated files have one at the start of each.
+const BOM: char = '\u{feff}';
+
 /// Passes each entry to `visit` with the line where it starts, and each syntax error with its own line.
 ///
 /// An entry may span lines, and an array stands for its items.
@@ -20,7 +23,7 @@ pub(crate) fn split(text: &str, mut visit: impl FnMut(usize, Result<&RawValue, E
         counted_until = offset;
         line
     };
-    let mut rest = text.trim_start();
+    let mut rest = text.trim_start_matches(is_separator);
     while !rest.is_empty() {
         let mut stream = serde_json::Deserializer::from_str(rest).into_iter::<&RawValue>();
         // A string here is the name of a field outside its object, which is one error together with its value.
@@ -32,15 +35,25 @@ pub(crate) fn split(text: &str, mut visit: impl FnMut(usize, Result<&RawValue, E
         } else {
             // The next object that starts a line is a new entry, so an unclosed one is reported on its own line.
             // In an array, there is no such place to resume.
-            let length = rest.find("\n{").filter(|_| !rest.starts_with('[')).unwrap_or(rest.len());
+            let length = if rest.starts_with('[') { rest.len() } else { until_next_object(rest) };
             let (at, reason) = diagnose(rest[..length].trim_end());
             let offset = offset_of(rest) + at;
-            let column = text[..offset].chars().rev().take_while(|c| *c != '\n').count() + 1;
+            let column = text[..offset].chars().rev().take_while(|c| *c != '\n').filter(|c| *c != BOM).count() + 1;
             visit(line_at(offset), Err(Exit::Usage.because(format!("invalid JSON at column {column}: {reason}"))));
             length
         };
-        rest = rest[length..].trim_start();
+        rest = rest[length..].trim_start_matches(is_separator);
     }
+}
+
+fn is_separator(c: char) -> bool {
+    c.is_whitespace() || c == BOM
+}
+
+/// Returns the length of `text` before the next object that starts a line.
+fn until_next_object(text: &str) -> usize {
+    let mut line_ends = text.match_indices('\n').map(|(offset, _)| offset);
+    line_ends.find(|end| text[end + 1..].trim_start_matches(BOM).starts_with('{')).unwrap_or(text.len())
 }
 
 /// An item that is parsed in full and then dropped, so that a long array needs no memory.

@@ -1,5 +1,6 @@
 //! Reads values that are given inline, as `@FILE`, or as `@-` for standard input.
 
+use std::borrow::Cow;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
@@ -19,15 +20,13 @@ pub(crate) fn bytes(option: &str, value: &str) -> Result<Vec<u8>, Error> {
     read_argument(option, value, MAX_VALUE)
 }
 
-pub(crate) fn file(option: &str, path: &Path) -> Result<Vec<u8>, Error> {
-    read_file(option, path, MAX_VALUE)
+pub(crate) fn text_file(option: &str, path: &Path) -> Result<String, Error> {
+    Ok(decode(option, &read_file(option, path, MAX_VALUE)?)?.into_owned())
 }
 
-/// Reads the text for `resolve --from`.
-pub(crate) fn batch(value: &str) -> Result<String, Error> {
-    let text = decode("--from", read_argument("--from", value, MAX_BATCH)?)?;
-    // Concatenated files have a byte order mark at the start of each.
-    Ok(if text.contains("\n\u{feff}") { text.replace("\n\u{feff}", "\n") } else { text })
+/// Reads the input of `resolve --from`.
+pub(crate) fn batch(value: &str) -> Result<Vec<u8>, Error> {
+    read_argument("--from", value, MAX_BATCH)
 }
 
 fn read_argument(option: &str, value: &str, limit: u64) -> Result<Vec<u8>, Error> {
@@ -54,8 +53,7 @@ fn read(source: impl Read, known_size: u64, limit: u64) -> io::Result<Vec<u8>> {
 
 /// Validates JSON and keeps its text, because parsing would round large integers and long decimals.
 pub(crate) fn json(option: &str, value: &str) -> Result<Box<RawValue>, Error> {
-    let text = decode(option, bytes(option, value)?)?;
-    let parsed = json::parse(&text).map_err(|error| {
+    let parsed = json::parse(&decode(option, &bytes(option, value)?)?).map_err(|error| {
         let hint = if value.starts_with(['@', '{', '[']) { "" } else { r#" (write '"text"' for a string, or @FILE)"# };
         Exit::Usage.because(format!("{option}: invalid JSON: {error}{hint}"))
     })?;
@@ -63,22 +61,12 @@ pub(crate) fn json(option: &str, value: &str) -> Result<Box<RawValue>, Error> {
 }
 
 /// Decodes UTF-8 with or without a byte order mark, and UTF-16 with one, which Windows PowerShell writes.
-pub(crate) fn decode(option: &str, bytes: Vec<u8>) -> Result<String, Error> {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let units: Option<Vec<_>> = bytes.chunks(2).map(|pair| pair.try_into().ok().map(unit)).collect();
-        String::from_utf16(&units?).ok()
+pub(crate) fn decode<'a>(option: &str, bytes: &'a [u8]) -> Result<Cow<'a, str>, Error> {
+    let (text, _, is_malformed) = encoding_rs::UTF_8.decode(bytes);
+    // UTF-16 without a byte order mark can be valid UTF-8, but it has NULs, which neither JSON nor PEM allows.
+    let Some(offset) = text.find(if is_malformed { char::REPLACEMENT_CHARACTER } else { '\0' }) else {
+        return Ok(text);
     };
-    let text = match bytes[..] {
-        [0xff, 0xfe, ..] => utf16(&bytes, u16::from_le_bytes),
-        [0xfe, 0xff, ..] => utf16(&bytes, u16::from_be_bytes),
-        _ => Some(String::from_utf8(bytes).map_err(|error| {
-            let line = error.as_bytes()[..error.utf8_error().valid_up_to()].split(|byte| *byte == b'\n').count();
-            Exit::Usage.because(format!("{option}: unsupported text encoding on line {line}: save the file as UTF-8"))
-        })?),
-    };
-    let Some(mut text) = text.filter(|text| !text.contains('\0')) else {
-        return Err(Exit::Usage.because(format!("{option}: unsupported text encoding: save the file as UTF-8")));
-    };
-    text.drain(..text.len() - text.trim_start_matches('\u{feff}').len());
-    Ok(text)
+    let line = text[..offset].matches('\n').count() + 1;
+    Err(Exit::Usage.because(format!("{option}: unsupported text encoding on line {line}: save the file as UTF-8")))
 }

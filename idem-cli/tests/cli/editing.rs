@@ -1,15 +1,8 @@
 //! `resolve --from` with a file that an operator has edited.
 
-use crate::support::{Shell, leave_unknown, redis};
+use crate::support::{Shell, leave_unknown, offline, redis};
 
 const RECORD: &str = r#""id":"pay::a","status":"unknown","fence":1"#;
-
-/// Invalid input is rejected before the store is contacted, so these tests only need an idle port.
-fn offline() -> (std::net::TcpListener, Shell) {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let shell = Shell::new(format!("redis://{}", listener.local_addr().unwrap()));
-    (listener, shell)
-}
 
 /// Checks that `content` has exactly one invalid line, both as a file and as standard input.
 #[track_caller]

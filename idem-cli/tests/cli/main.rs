@@ -8,6 +8,7 @@ mod downstream;
 mod editing;
 mod erasure;
 mod finding;
+mod forms;
 mod incident;
 mod mistakes;
 mod prefixes;

@@ -181,6 +181,13 @@ pub(crate) fn redis() -> (RedisServer, Engine, Shell) {
     (server, engine(RedisStore::from_url(&url).unwrap()), Shell::new(url))
 }
 
+/// Returns a shell whose store is an idle port, for input that is rejected before the store is contacted.
+pub(crate) fn offline() -> (std::net::TcpListener, Shell) {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let shell = Shell::new(format!("redis://{}", listener.local_addr().unwrap()));
+    (listener, shell)
+}
+
 /// Calls the operation `pay`, which returns `value` if it runs.
 pub(crate) async fn pay<T: Keepable>(engine: &Engine, key: &str, value: T) -> Result<T, Error> {
     engine.operation("pay").key(key).run(async |_| Ok(value)).await

@@ -12,7 +12,7 @@ use crate::input;
 
 /// Reads the properties file. The other two arguments take precedence over it.
 pub(super) fn config(file: Option<&Path>, servers: Option<&str>, group: Option<&str>) -> Result<ClientConfig, Error> {
-    let text = file.map(|path| input::decode("--config", input::file("--config", path)?)).transpose()?;
+    let text = file.map(|path| input::text_file("--config", path)).transpose()?;
     let mut config = properties::parse(&text.unwrap_or_default())?;
     if let Some(servers) = servers {
         config.remove("metadata.broker.list").set("bootstrap.servers", servers);
