@@ -11,15 +11,18 @@ use serde_json::value::RawValue;
 
 use crate::change::{Change, Expect};
 use crate::error::{Error, Exit};
-use crate::json::{self, Fields};
-use crate::outcome::Outcome;
+use crate::outcome::{MAX_HEADERS, Outcome};
 use crate::output::Output;
 use crate::plan::{Options, Plan};
-use crate::{entries, id, input};
+use crate::{entries, id, input, json, text};
 
 /// The fields of `ls` and `show` that do not affect a change. Any other field may be a misspelled outcome.
 const IGNORED: &str = "operation scope key attempt started_at age_seconds ttl_seconds downstream_key \
                        next_call bound_to_arguments result_bytes result";
+
+/// The fields that name a record and its status. They are split into parts or quoted in messages, so they must be short.
+const NAMING: [&str; 5] = ["id", "operation", "scope", "key", "status"];
+const MAX_NAMING: usize = 64 << 10;
 
 /// What the command line says about every record.
 pub(crate) struct Defaults<'a> {
@@ -30,11 +33,12 @@ pub(crate) struct Defaults<'a> {
 
 #[derive(serde::Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Http {
+struct Http<'a> {
     status: u16,
-    #[serde(default)]
-    headers: Vec<String>,
-    body: Option<Box<RawValue>>,
+    #[serde(borrow)]
+    headers: Option<&'a RawValue>,
+    #[serde(borrow)]
+    body: Option<&'a RawValue>,
 }
 
 /// Returns a plan and its line number for each record, or prints every invalid line and fails.
@@ -79,31 +83,34 @@ fn plan(object: &RawValue, defaults: &Defaults<'_>) -> Result<Plan, Error> {
     if object.get().len() as u64 > input::MAX_VALUE {
         return Err(invalid_line(format!("the entry exceeds {} MiB", input::MAX_VALUE >> 20)));
     }
-    let Ok(Fields(fields)) = serde_json::from_str(object.get()) else {
-        return Err(invalid_line(entries::EXPECTED));
-    };
+    let mut fields = Vec::new();
     let mut id = None::<String>;
     let mut fence = None::<u64>;
     let mut status = None::<String>;
     let mut change = defaults.change.clone();
-    for (index, &(ref name, value)) in fields.iter().enumerate() {
-        if fields[..index].iter().any(|(earlier, _)| earlier == name) {
+    // The first unknown or repeated field ends this loop, so `fields` stays short.
+    for (name, value) in json::fields(object).ok_or_else(|| invalid_line(entries::EXPECTED))? {
+        if fields.iter().any(|(earlier, _)| *earlier == name) {
             return Err(invalid_line(format!("\"{name}\" appears twice")));
         }
         match name.as_str() {
-            "id" => id = field(name, value, "a string")?,
-            "status" => status = field(name, value, "a string")?,
-            "fence" => fence = field(name, value, "a whole number, without quotes or an exponent")?,
+            name if value.get().len() > MAX_NAMING && NAMING.contains(&name) => {
+                return Err(invalid_line(format!("\"{name}\" exceeds {} KiB", MAX_NAMING >> 10)));
+            }
+            "id" => id = field(&name, value, "a string")?,
+            "status" => status = field(&name, value, "a string")?,
+            "fence" => fence = field(&name, value, "a whole number, without quotes or an exponent")?,
             _ if IGNORED.split(' ').any(|ignored| ignored == name) => {}
             _ => {
-                if change.replace(outcome(name, value)?.into()).is_some() {
+                if change.replace(outcome(&name, value)?.into()).is_some() {
                     return Err(invalid_line("more than one outcome; give it either in each line or as an option"));
                 }
             }
         }
+        fields.push((name, value));
     }
     let id = id::parse(&id.ok_or_else(|| invalid_line("\"id\" is missing"))?).map_err(invalid_line)?;
-    check_agreement(&Fields(fields), &id)?;
+    check_agreement(&fields, &id)?;
     let change =
         change.ok_or_else(|| invalid_line("no outcome; add a field such as \"completed\" or \"run_again\""))?;
     let name = status.ok_or_else(|| invalid_line("\"status\" is missing"))?;
@@ -123,22 +130,21 @@ fn plan(object: &RawValue, defaults: &Defaults<'_>) -> Result<Plan, Error> {
 }
 
 /// Rejects an entry in which a field that does not affect the change shows that another change was meant.
-fn check_agreement(fields: &Fields<'_>, id: &Identity) -> Result<(), Error> {
+fn check_agreement(fields: &[(String, &RawValue)], id: &Identity) -> Result<(), Error> {
+    let get = |name: &str| find(fields.iter().map(|(name, value)| (name, *value)), name);
     let operation = Some(vec![id.name().to_owned()]);
     for (name, parts) in [("operation", operation), ("scope", id.scope_parts()), ("key", id.key_parts())] {
-        if fields.get(name).zip(parts).is_some_and(|(stated, parts)| join_parts(stated) != parts.join(":")) {
+        if get(name).zip(parts).is_some_and(|(stated, parts)| join_parts(stated) != parts.join(":")) {
             return Err(invalid_line(format!(
                 "\"{name}\" contradicts \"id\", which selects the record; correct one of them, or remove \"{name}\""
             )));
         }
     }
     // The `result` that `show` prints is the old one, and has a `format`.
-    let is_shown = |result: &RawValue| {
-        serde_json::from_str::<Fields<'_>>(result.get()).is_ok_and(|result| result.get("format").is_some())
-    };
-    let Some(result) = fields.get("result").filter(|result| !is_shown(result)) else { return Ok(()) };
+    let is_shown = |result| json::fields(result).and_then(|fields| find(fields, "format")).is_some();
+    let Some(result) = get("result").filter(|result| !is_shown(*result)) else { return Ok(()) };
     for name in ["completed", "failed"] {
-        if fields.get(name).is_some_and(|value| value.get() == "true" && result.get() != "true") {
+        if get(name).is_some_and(|value| value.get() == "true" && result.get() != "true") {
             return Err(invalid_line(format!(
                 "\"{name}\" would store true instead of \"result\"; write \"{name}\": VALUE, and remove \"result\""
             )));
@@ -147,11 +153,21 @@ fn check_agreement(fields: &Fields<'_>, id: &Identity) -> Result<(), Error> {
     Ok(())
 }
 
+/// Returns the value of the field `name`, unless it is missing or null.
+fn find<'a>(mut fields: impl Iterator<Item = (impl AsRef<str>, &'a RawValue)>, name: &str) -> Option<&'a RawValue> {
+    fields.find(|(field, value)| field.as_ref() == name && value.get() != "null").map(|(_, value)| value)
+}
+
 /// Joins the parts of a scope or key. A hand-written entry may give a number, or a single part without a list.
 fn join_parts(value: &RawValue) -> String {
-    let parts = serde_json::from_str(value.get()).unwrap_or_else(|_| vec![value]);
-    let text = |part: &RawValue| serde_json::from_str(part.get()).unwrap_or_else(|_| part.get().to_owned());
-    parts.into_iter().map(text).collect::<Vec<String>>().join(":")
+    json::items_or_self(value).map(json::text).collect::<Vec<_>>().join(":")
+}
+
+/// Returns the lines in the list `headers`, but only enough of them to tell that there are too many.
+fn header_lines(headers: &RawValue) -> Result<Vec<String>, Error> {
+    let lines = json::items(headers)
+        .and_then(|lines| lines.take(MAX_HEADERS + 1).map(|line| serde_json::from_str(line.get()).ok()).collect());
+    lines.ok_or_else(|| invalid_line("\"headers\" must be a list of strings"))
 }
 
 fn outcome(name: &str, value: &RawValue) -> Result<Change, Error> {
@@ -165,8 +181,9 @@ fn outcome(name: &str, value: &RawValue) -> Result<Change, Error> {
         "completed" => Outcome::json(Ending::Completed, json(value)?)?,
         "failed" => Outcome::json(Ending::Failed, json(value)?)?,
         "http" => {
-            let http: Http = field(name, value, "an object with \"status\" and optional \"headers\" and \"body\"")?;
-            let body = http.body.as_deref().map(|body| {
+            let http: Http<'_> = field(name, value, "an object with \"status\" and optional \"headers\" and \"body\"")?;
+            let headers = http.headers.map(header_lines).transpose()?.unwrap_or_default();
+            let body = http.body.map(|body| {
                 move |is_json| {
                     if is_json {
                         Ok(json(body)?.get().into())
@@ -175,13 +192,14 @@ fn outcome(name: &str, value: &RawValue) -> Result<Change, Error> {
                     }
                 }
             });
-            Outcome::http(http.status, &http.headers, body)?
+            Outcome::http(http.status, &headers, body)?
         }
         "run_again" => return flag(Change::RunAgain),
         "rejected" => return flag(Change::Rejected),
         "erase" => return flag(Change::Erase),
         "unknown" => return flag(Change::Unknown),
         _ => {
+            let name = text::shorten(name.chars());
             return Err(invalid_line(format!(
                 "unknown field \"{name}\"; the outcomes are completed, failed, http, rejected, run_again, erase and \
                  unknown"

@@ -1,10 +1,9 @@
 //! Splits the input of `resolve --from` into entries, and locates its syntax errors.
 
-use serde_json::Value;
 use serde_json::value::RawValue;
 
 use crate::error::{Error, Exit};
-use crate::json;
+use crate::json::{self, Dropped};
 
 pub(crate) const EXPECTED: &str = "expected an object as `idem ls --json` prints it";
 
@@ -24,11 +23,17 @@ pub(crate) fn split(text: &str, mut visit: impl FnMut(usize, Result<&RawValue, E
         line
     };
     let mut rest = text.trim_start_matches(is_separator);
+    // An unclosed entry can swallow all later ones, so parsing each of them to the end would take quadratic time. After
+    // the first syntax error, an entry therefore ends before the next object that starts a line, which is this offset.
+    let mut limit = None;
     while !rest.is_empty() {
-        let mut stream = serde_json::Deserializer::from_str(rest).into_iter::<&RawValue>();
+        let start = offset_of(rest);
+        limit = limit.map(|limit| if limit > start { limit } else { start + until_next_object(rest) });
+        let end = limit.filter(|_| !rest.starts_with('[')).unwrap_or(text.len());
+        let mut stream = serde_json::Deserializer::from_str(&text[start..end]).into_iter::<&RawValue>();
         // A string here is the name of a field outside its object, which is one error together with its value.
         let length = if let Some(Ok(value)) = stream.next().filter(|_| !rest.starts_with('"')) {
-            for item in serde_json::from_str(value.get()).unwrap_or_else(|_| vec![value]) {
+            for item in json::items_or_self(value) {
                 visit(line_at(offset_of(item.get())), Ok(item));
             }
             stream.byte_offset()
@@ -37,9 +42,10 @@ pub(crate) fn split(text: &str, mut visit: impl FnMut(usize, Result<&RawValue, E
             // In an array, there is no such place to resume.
             let length = if rest.starts_with('[') { rest.len() } else { until_next_object(rest) };
             let (at, reason) = diagnose(rest[..length].trim_end());
-            let offset = offset_of(rest) + at;
+            let offset = start + at;
             let column = text[..offset].chars().rev().take_while(|c| *c != '\n').filter(|c| *c != BOM).count() + 1;
             visit(line_at(offset), Err(Exit::Usage.because(format!("invalid JSON at column {column}: {reason}"))));
+            limit = Some(start + length);
             length
         };
         rest = rest[length..].trim_start_matches(is_separator);
@@ -56,26 +62,14 @@ fn until_next_object(text: &str) -> usize {
     line_ends.find(|end| text[end + 1..].trim_start_matches(BOM).starts_with('{')).unwrap_or(text.len())
 }
 
-/// An item that is parsed in full and then dropped, so that a long array needs no memory.
-#[derive(serde::Deserialize)]
-#[serde(from = "Value")]
-struct Dropped;
-
-impl From<Value> for Dropped {
-    fn from(_: Value) -> Self {
-        Self
-    }
-}
-
 /// Returns the offset and the reason of the first syntax error in `text`.
 fn diagnose(text: &str) -> (usize, String) {
     if let Err(error) = idem::__private::check_json(text) {
         return (0, json::reason(&error));
     }
-    // `Value` gives more exact reasons than `RawValue`. It accepts every type, so its errors quote no input.
+    // `Dropped` gives more exact reasons than `RawValue`.
     let error = match text.chars().next() {
-        Some('{') => serde_json::from_str::<Dropped>(text).err(),
-        Some('[') => serde_json::from_str::<Vec<Dropped>>(text).err(),
+        Some('{' | '[') => serde_json::from_str::<Dropped>(text).err(),
         Some(',') => return (0, "comma outside an object or array".to_owned()),
         _ => None,
     };

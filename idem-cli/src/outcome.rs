@@ -9,6 +9,9 @@ use serde_json::value::RawValue;
 
 use crate::error::{Error, Exit};
 
+/// Far more headers than a client accepts, and far fewer than a `HeaderMap` can hold without a panic.
+pub(crate) const MAX_HEADERS: usize = 1000;
+
 pub(crate) struct Outcome {
     pub(crate) ending: Ending,
     pub(crate) value: Value,
@@ -35,6 +38,9 @@ impl Outcome {
     ) -> Result<Self, Error> {
         if !(200..600).contains(&status) {
             return Err(Exit::Usage.because("the HTTP status must be between 200 and 599"));
+        }
+        if header_lines.len() > MAX_HEADERS {
+            return Err(Exit::Usage.because(format!("a response can have at most {MAX_HEADERS} headers")));
         }
         let mut response = Response::builder().status(status).body(Vec::new())?;
         let headers = response.headers_mut();

@@ -10,6 +10,8 @@ mod erasure;
 mod finding;
 mod forms;
 mod incident;
+#[cfg(target_os = "linux")]
+mod limits;
 mod mistakes;
 mod prefixes;
 mod reading;
