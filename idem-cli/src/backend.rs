@@ -19,9 +19,6 @@ const CONCURRENCY: usize = 128;
 
 const ONLY_REDIS: &str = "--prefix, --seeds, --sentinels, --tls-* and their environment variables only apply to Redis";
 
-const ASSUMED_PREFIX: &str = "This command uses the default prefix, `idem`. If the service has another one, pass \
-    --prefix or set IDEM_PREFIX, because its records are not here.";
-
 #[derive(clap::Args)]
 #[command(next_help_heading = "Connection")]
 pub(crate) struct Connection {
@@ -43,7 +40,11 @@ pub(crate) struct Connection {
 #[derive(clap::Args, Default, PartialEq)]
 #[command(next_help_heading = "Redis")]
 struct RedisOptions {
-    /// The service's key prefix, if it is not "idem"
+    /// The service's key prefix, which is "idem" by default
+    ///
+    /// Without this option, `ls` and `stats` exit with 3 if the default prefix has no record at all, and so does
+    /// `resolve --from` with empty input. `resolve --expect absent` does so if the prefix has no record of that
+    /// operation. Pass `--prefix idem` to confirm the default.
     #[arg(long, global = true, env = "IDEM_PREFIX")]
     prefix: Option<String>,
     /// Other cluster nodes to try, separated by commas
@@ -253,7 +254,7 @@ pub(crate) struct Backend {
     /// How to connect, if the store is Postgres.
     pub(crate) postgres: Option<Arc<PgConnectOptions>>,
     /// Whether the store is Redis, and the operator has not named a prefix.
-    assumes_prefix: bool,
+    pub(crate) assumes_prefix: bool,
 }
 
 impl Backend {
@@ -265,13 +266,6 @@ impl Backend {
     pub(crate) fn concurrency(&self) -> usize {
         // On Postgres, each request needs a connection, and an operator's role may be limited to a few.
         if self.is_postgres() { 1 } else { CONCURRENCY }
-    }
-
-    /// Says that the service's records may be under another prefix, unless the operator has named one.
-    pub(crate) fn suggest_prefix(&self, out: &Output) {
-        if self.assumes_prefix {
-            out.remark(ASSUMED_PREFIX);
-        }
     }
 
     pub(crate) async fn warn_if_replica(&self, out: &Output) -> Result<(), Error> {

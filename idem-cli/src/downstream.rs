@@ -1,14 +1,13 @@
 //! Reads the keys that `--downstream` prints.
 
 use std::cell::Cell;
-use std::error::Error as _;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use idem::Identity;
-use idem::store::StoreError;
 use idem::store::protocol::Found;
 
 use crate::backend::Backend;
+use crate::error::is_denial;
 use crate::output::Output;
 
 /// The latest key that a record's body has derived, or `None` if the user may not read its number.
@@ -57,9 +56,4 @@ impl<'a> Downstream<'a> {
             );
         }
     }
-}
-
-fn is_denial(error: &idem::Error) -> bool {
-    let mut causes = std::iter::successors(error.source(), |&cause| cause.source());
-    causes.any(|cause| matches!(cause.downcast_ref(), Some(StoreError::Denied(_))))
 }

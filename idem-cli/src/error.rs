@@ -1,5 +1,6 @@
 //! Errors and their exit codes.
 
+use idem::store::StoreError;
 use tokio::time::error::Elapsed;
 
 /// The exit codes. Scripts rely on these numbers and on the names in JSON output.
@@ -47,4 +48,10 @@ impl<E: std::error::Error> From<E> for Error {
         }
         Exit::Failure.because(message)
     }
+}
+
+/// Returns whether the store has denied the user a permission.
+pub(crate) fn is_denial(error: &idem::Error) -> bool {
+    let mut causes = std::iter::successors(std::error::Error::source(error), |&cause| cause.source());
+    causes.any(|cause| matches!(cause.downcast_ref(), Some(StoreError::Denied(_))))
 }

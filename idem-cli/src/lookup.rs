@@ -7,8 +7,8 @@ use idem::call::Key;
 
 use crate::backend::Backend;
 use crate::error::{Error, Exit};
-use crate::id;
 use crate::output::Output;
+use crate::{id, prefix};
 
 /// Keeps a failed lookup quick in a large store.
 const MAX_COUNTED_PAGES: usize = 20;
@@ -64,7 +64,7 @@ pub(crate) async fn not_found(backend: &Backend, identity: &Identity, out: &Outp
     }
     let counts = RecordCounts::scan(backend, identity.name()).await;
     if counts.total == 0 {
-        backend.suggest_prefix(out);
+        prefix::suggest(backend, out);
     }
     Exit::NotFound.because(format!(
         "no record {} in {}: {counts}. If you expected one, it may have a scope or a key that is encoded differently; \

@@ -17,6 +17,7 @@ mod outcome;
 mod output;
 mod parts;
 mod plan;
+mod prefix;
 mod result;
 mod scan;
 mod summary;
@@ -41,7 +42,7 @@ Exit codes:
   0  Success
   1  The store, the broker or the output failed, or a redrive was refused or interrupted
   2  Invalid arguments or input
-  3  There is no such record
+  3  There is no such record, or no --prefix was given and the default one has no records
   4  A record has changed, or its status does not allow the change
   5  A requirement of `doctor --require` is not met
   6  The change was not confirmed"#;

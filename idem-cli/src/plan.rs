@@ -15,7 +15,7 @@ use crate::error::{Error, Exit};
 use crate::lookup::{self, Lookup};
 use crate::outcome::{Outcome, Value};
 use crate::output::{self, Output};
-use crate::{id, summary};
+use crate::{id, prefix, summary};
 
 const CHANGED: &str = "the record changed in the meantime; inspect it with `idem show`";
 const RUNNING: &str = "the attempt is still running; wait until it finishes or its lease expires";
@@ -245,7 +245,7 @@ impl Plan {
             checked => checked?,
         };
         if checked.status == Expect::Absent {
-            backend.suggest_prefix(out);
+            prefix::require_records(backend, Some(self.id.name())).await?;
         }
         if (!checked.is_repeat || self.options.retention.is_some()) && !(yes && out.is_json) {
             let (mut change, next) = self.change.describe(checked.status);

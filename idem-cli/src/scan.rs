@@ -13,7 +13,7 @@ use crate::backend::Backend;
 use crate::error::{Error, Exit};
 use crate::lookup::{self, RecordCounts, records};
 use crate::output::Output;
-use crate::{id, parts, summary};
+use crate::{id, parts, prefix, summary};
 
 const PROGRESS_DELAY: Duration = Duration::from_millis(500);
 
@@ -196,7 +196,8 @@ impl Filter {
         Ok(tally)
     }
 
-    /// Prints what the scan could not see and, if nothing matched, where it looked.
+    /// Prints what the scan could not see and, if nothing matched, where it looked. Fails if that is the default
+    /// prefix, and it has no records.
     pub(crate) async fn explain(&self, tally: &Tally, backend: &Backend, out: &Output) -> Result<(), Error> {
         backend.warn_if_replica(out).await?;
         for (count, reason) in [
@@ -221,7 +222,7 @@ impl Filter {
         };
         out.remark(&format!("No matching records in {}: {seen}.", backend.location));
         if total == 0 {
-            backend.suggest_prefix(out);
+            prefix::require_records(backend, None).await?;
         }
         let exact = self.operation.as_ref().and_then(|name| lookup::identity(name, self.scope_parts(), &self.key).ok());
         match exact {

@@ -8,9 +8,9 @@ use idem::{Durability, Policy};
 use serde_json::json;
 
 use crate::backend::Backend;
-use crate::durability;
 use crate::error::{Error, Exit};
 use crate::output::{self, Output};
+use crate::{durability, prefix};
 
 /// Check that the store can serve calls, and which faults it survives
 ///
@@ -41,7 +41,7 @@ pub(crate) async fn run(args: &Args, backend: &Backend, out: &mut Output) -> Res
         out.warn(&backend.warnings);
         // A Redis user who is limited to the service's prefix is denied the default one.
         if error.to_string().contains("NOPERM") {
-            backend.suggest_prefix(out);
+            prefix::suggest(backend, out);
         }
     }
     let mut report =

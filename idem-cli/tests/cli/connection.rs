@@ -40,7 +40,7 @@ fn passwords_are_never_printed() {
     for (code, arguments) in [
         (0, "doctor"),
         (0, "ls --help"),
-        (0, "ls"),
+        (3, "ls"),
         (3, "show pay::a"),
         (2, "$IDEM_URL"),
         (2, "ls $IDEM_URL"),
@@ -67,7 +67,7 @@ fn a_suspect_url_or_prefix_causes_one_warning() {
     server.accepts(&["XGROUP", "CREATE", "q", "g", "0", "MKSTREAM"]).unwrap();
     for (code, line, expected) in [
         (0, r#"idem doctor --url "$IDEM_URL?ssl=true&password=hunter2""#, "not encrypted"),
-        (0, r#"idem ls --url "$IDEM_URL?tls=1""#, "not encrypted"),
+        (3, r#"idem ls --url "$IDEM_URL?tls=1""#, "not encrypted"),
         (0, r#"idem redrive redis q --group g --broker "$IDEM_URL?ssl=true""#, "not encrypted"),
         (0, r#"IDEM_PREFIX='"app"' idem doctor --json"#, "prefix includes quotes"),
         (3, r#"IDEM_PREFIX='"app"' idem show pay::a"#, "prefix includes quotes"),
@@ -77,7 +77,7 @@ fn a_suspect_url_or_prefix_causes_one_warning() {
         let text = shell.exits(code, line);
         assert!(text.matches(expected).count() == 1 && !text.contains("hunter2"), "{line}\n{text}");
     }
-    shell.prints(0, r#"idem ls --url "$IDEM_URL?db=2""#, &format!("No matching records in {} (prefix", shell.url));
+    shell.prints(3, r#"idem ls --url "$IDEM_URL?db=2""#, &format!("No matching records in {} (prefix", shell.url));
 }
 
 #[test]
@@ -128,7 +128,7 @@ fn an_insecure_url_connects_to_a_self_signed_server_with_a_warning() {
     server.accepts(&["CONFIG", "SET", "tls-auth-clients", "no"]).unwrap();
     server.accepts(&["XGROUP", "CREATE", "q", "g", "0", "MKSTREAM"]).unwrap();
     let shell = Shell::new(format!("{url}/#insecure"));
-    shell.prints(0, "idem ls", "is not verified");
+    shell.prints(0, "idem ls --prefix idem", "is not verified");
     shell.prints(0, "idem doctor --json", "is not verified");
     shell.prints(0, &format!("idem redrive redis q --broker '{url}#insecure' --group g"), "is not verified");
     shell.prints(1, &format!("idem ls --url {url}"), "invalid peer certificate");
@@ -141,7 +141,7 @@ fn connects_with_mutual_tls() {
     let shell = Shell::new(url);
     let ca = format!("--tls-ca '{certificate}'");
     let client = format!("--tls-cert '{certificate}' --tls-key '{key}'");
-    shell.exits(0, &format!("idem ls {ca} {client}"));
+    shell.exits(0, &format!("idem ls --prefix idem {ca} {client}"));
     shell.exits(1, &format!("idem ls {ca}"));
     shell.prints(1, &format!("idem ls {client}"), "certificate");
     shell.prints(2, &format!("idem ls {ca} {client} --tls-server-name '*'"), "DNS name");

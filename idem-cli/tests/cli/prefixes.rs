@@ -3,11 +3,11 @@
 use serde_json::Value;
 use test_support::RedisServer;
 
-use crate::support::{Shell, pay, postgres, redis, with_prefix};
+use crate::support::{Shell, leave_unknown, pay, postgres, redis, with_prefix};
 
 const HINT: &str = "pass --prefix or set IDEM_PREFIX";
 
-/// Commands that scan the store, and their exit codes if it is empty.
+/// Commands that scan the store, and their exit codes if they find nothing in the right place.
 const SCANS: [(i32, &str); 6] = [
     (0, "idem ls"),
     (0, "idem ls --operation pay"),
@@ -22,18 +22,44 @@ const CREATE_BATCH: &str = r#"echo '{"id": "pay::c", "status": "absent"}' |
     idem resolve --from - --expect absent --completed 1 --retention 1d"#;
 
 #[tokio::test]
-async fn a_scan_that_sees_no_record_names_the_prefix_option() {
+async fn a_scan_fails_and_names_the_option_if_the_default_prefix_is_empty() {
     let server = RedisServer::start().unwrap();
     pay(&with_prefix(&server).0, "a", 1).await.unwrap();
     let shell = Shell::new(server.url());
     for (code, line) in SCANS {
-        shell.prints(code, line, HINT);
-        assert_eq!(shell.exits(code, &format!("({line}) 2>/dev/null")), "");
-        let with_option = shell.exits(code, &format!("export IDEM_PREFIX=other; {line}"));
-        assert!(!with_option.contains(HINT), "{line}");
+        shell.prints(3, line, HINT);
+        assert_eq!(shell.exits(3, &format!("({line}) 2>/dev/null")), "");
+        for prefix in ["idem", "other"] {
+            let with_option = shell.exits(code, &format!("export IDEM_PREFIX={prefix}; {line}"));
+            assert!(!with_option.contains(HINT), "{line}");
+        }
     }
-    let notes = shell.exits(0, "idem ls --json");
-    assert!(notes.lines().all(|line| serde_json::from_str::<Value>(line).unwrap()["note"].is_string()), "{notes}");
+    shell.exits(0, "idem ls --prefix idem");
+    let printed = shell.exits(3, "idem ls --json");
+    let objects: Vec<Value> = printed.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    assert_eq!(objects.last().unwrap()["error"], "not_found");
+}
+
+#[tokio::test]
+async fn one_record_among_many_other_keys_confirms_the_default_prefix() {
+    let (server, engine, shell) = redis();
+    server.accepts(&["EVAL", "for i = 1, 200000 do redis.call('SET', i, '') end", "0"]).unwrap();
+    pay(&engine, "a", 1).await.unwrap();
+    shell.exits(0, "idem ls --operation ship");
+    shell.exits(0, &format!("{CREATE} --yes"));
+}
+
+#[tokio::test]
+async fn the_default_prefix_is_checked_as_far_as_the_user_may_list_it() {
+    let (server, engine, _) = redis();
+    let shell = Shell::new(server.url().replace("//", "//ops:password@"));
+    pay(&engine, "a", 1).await.unwrap();
+    server.accepts(&["ACL", "SETUSER", "ops", "on", ">password", "~idem:{ship:*", "+@all"]).unwrap();
+    shell.exits(0, "idem ls --operation ship");
+
+    server.accepts(&["ACL", "SETUSER", "ops", "allkeys", "-scan"]).unwrap();
+    shell.prints(1, &format!("{CREATE} --yes"), HINT);
+    shell.prints(0, &format!("{CREATE} --yes --prefix idem"), "is now completed");
 }
 
 #[tokio::test]
@@ -51,18 +77,26 @@ async fn the_default_prefix_is_not_questioned_if_it_has_records() {
     }
 }
 
-#[test]
-fn creating_a_record_under_the_default_prefix_names_the_option_first() {
-    let (server, _, shell) = redis();
-    shell.prints(6, &format!("echo n | {CREATE}"), HINT);
-    shell.prints(0, &format!("{CREATE_BATCH} --dry-run"), HINT);
-    assert!(shell.json("idem ls").is_empty());
+#[tokio::test]
+async fn a_record_is_created_under_the_default_prefix_only_beside_others_of_its_operation() {
+    let (server, engine, shell) = redis();
+    leave_unknown(&engine, "audit", "a").await;
+    let mixed = r#"printf '{"id": "%s::c", "status": "absent"}' audit pay |
+        idem resolve --from - --expect absent --completed 1 --retention 1d"#;
+    for command in [CREATE, CREATE_BATCH, mixed] {
+        shell.prints(3, &format!("{command} --yes"), &format!("no records of the operation pay; {HINT}"));
+    }
+    shell.prints(3, &format!("{CREATE_BATCH} --dry-run"), HINT);
+    assert_eq!(shell.json("idem ls").len(), 1);
 
     let (_, with_option) = with_prefix(&server);
     for command in [CREATE, CREATE_BATCH] {
-        shell.prints(0, &format!("{command} --yes --json"), HINT);
         assert!(!with_option.exits(0, &format!("{command} --yes")).contains(HINT));
     }
+    for command in [&format!("{CREATE} --prefix idem"), CREATE_BATCH, &CREATE.replace("--key b", "--key d")] {
+        assert!(!shell.exits(0, &format!("{command} --yes")).contains(HINT));
+    }
+    assert_eq!(shell.json("idem ls --operation pay").len(), 3);
 }
 
 #[test]
