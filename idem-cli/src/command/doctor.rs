@@ -18,9 +18,9 @@ use crate::{durability, prefix};
 /// `host_crash` and `failover`. The grades depend on your policy's durability level, so pass --durability if you have
 /// set one.
 ///
-/// On Postgres, it also names the schema that it checked, and reports records that expired more than a day ago, which
-/// `idem_sweep` should have deleted, and commits that wait for a standby while none is connected. These notes go to
-/// standard error, and do not affect the exit code.
+/// On Postgres, it also fails while commits wait for a synchronous standby that is not connected, although the readiness
+/// check passes then. It names the schema that it checked, and reports records that expired more than a day ago, which
+/// `idem_sweep` should have deleted. These two notes go to standard error, and do not affect the exit code.
 #[derive(clap::Args)]
 #[command(after_help = "Example:\n  idem doctor --require full_memory,server_crash")]
 pub(crate) struct Args {
@@ -46,6 +46,9 @@ pub(crate) async fn run(args: &Args, backend: &Backend, out: &mut Output) -> Res
     }
     let mut report =
         report.map_err(|error| Exit::Failure.because(format!("not ready: {}", Error::from(error).message)))?;
+    if let Some(options) = &backend.postgres {
+        postgres::require_standbys(options, out).await?;
+    }
     for warning in &backend.warnings {
         report.warn(*warning);
     }

@@ -213,37 +213,44 @@ fn doctor_mentions_records_that_expired_over_a_day_ago_without_a_warning() {
     assert!(!shell.exits(0, "idem doctor").contains("expired"));
 }
 
-#[test]
-fn doctor_asks_for_a_standby_first_and_mentions_commits_that_wait_for_none() {
-    const HANGS: &str = "none is connected";
+#[tokio::test]
+async fn doctor_asks_for_a_standby_first_and_fails_while_commits_wait_for_one() {
+    const HANGS: &str = "not ready: new calls fail, because commits wait for a synchronous standby";
     let Some(server) = postgres() else { return };
     server.psql("CREATE ROLE ops LOGIN; GRANT SELECT, INSERT, UPDATE, DELETE ON idem_records TO ops").unwrap();
     let owner = Shell::new(server.url());
     let ordinary = Shell::new(server.url().replace("postgres@", "ops@"));
-    let mentions = |shell: &Shell| shell.exits(0, "idem doctor").contains(HANGS);
+    let passes = |shell: &Shell| shell.command("idem doctor").output().unwrap().status.success();
     let wait_for = |names: &str| {
         server.psql(&format!("ALTER SYSTEM SET synchronous_standby_names = '{names}'")).unwrap();
         server.psql("SELECT pg_reload_conf()").unwrap();
         expect_within(PATIENCE, || server.psql("SHOW synchronous_standby_names").unwrap() == names);
     };
     ordinary.prints(0, "idem doctor", "connect one first");
-    assert!(!mentions(&ordinary));
 
     wait_for("*");
-    assert!(mentions(&ordinary));
-    assert!(!ordinary.exits(0, "idem doctor --json 2>/dev/null").contains(HANGS));
-    assert!(!mentions(&Shell::new(format!("{}?options[synchronous_commit]=local", server.url()))));
+    ordinary.prints(1, "idem doctor", HANGS);
+    for options in ["", "--json"] {
+        assert_eq!(ordinary.exits(1, &format!("idem doctor {options} 2>/dev/null")), "");
+    }
+    connect(&server.url()).ready().await.unwrap();
+    assert!(passes(&Shell::new(format!("{}?options[synchronous_commit]=local", server.url()))));
 
     let standby = server.replica().unwrap();
-    expect_within(PATIENCE, || !mentions(&owner));
-    assert!(!mentions(&ordinary));
+    expect_within(PATIENCE, || passes(&owner));
     // The standby has the same setting and no standby of its own, but it fails before that check.
     let on_standby = Shell::new(standby.url()).exits(1, "idem doctor");
     assert!(on_standby.contains("not ready") && !on_standby.contains(HANGS), "{on_standby}");
 
-    // Only a privileged role can see that the standby is not the one that the setting names.
-    wait_for("other");
-    expect_within(PATIENCE, || mentions(&owner));
+    let name = server.psql("SELECT upper(application_name) FROM pg_stat_replication").unwrap();
+    let both = format!("(other, {name})");
+    for (names, is_enough) in
+        [("*", true), ("other", false), (&format!("ANY 1 {both}"), true), (&format!("FIRST 2 {both}"), false)]
+    {
+        wait_for(names);
+        expect_within(PATIENCE, || passes(&owner) == is_enough);
+        assert_eq!(passes(&ordinary), is_enough, "{names}");
+    }
 }
 
 #[test]

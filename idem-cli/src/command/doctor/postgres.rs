@@ -7,6 +7,7 @@ use sqlx::postgres::PgConnectOptions;
 use sqlx::{ConnectOptions as _, Connection as _, Decode, Postgres, Row as _, Type};
 use tokio::time::timeout;
 
+use crate::error::{Error, Exit};
 use crate::output::Output;
 
 /// The limit for each query, including its connection.
@@ -26,15 +27,27 @@ const SCHEDULE_SWEEP: &str = "Some records expired more than a day ago and have 
 
 /// Returns whether the store's commits wait for a standby that is not connected.
 ///
-/// The store raises `synchronous_commit` from `off` to `on`, so only `local` spares its commits the wait. An ordinary
-/// role sees each standby with a null `sync_state`, so any of them may be the synchronous one.
+/// The store raises `synchronous_commit` from `off` to `on`, so only `local` spares its commits the wait. A setting
+/// such as `ANY 2 (a, b, c)` needs that many standbys. An ordinary role sees a null `sync_state`, so it counts each
+/// standby whose name occurs in the setting.
 const LACKS_STANDBY: &str = "
-    SELECT current_setting('synchronous_standby_names') <> '' AND current_setting('synchronous_commit') <> 'local'
-        AND NOT EXISTS (SELECT FROM pg_stat_replication WHERE sync_state IS DISTINCT FROM 'async')";
+    SELECT names <> '' AND current_setting('synchronous_commit') <> 'local'
+        AND coalesce(substring(names FROM '([0-9]+)[[:space:]]*[(]')::int, 1) > (
+            SELECT count(*) FROM pg_stat_replication
+            WHERE coalesce(sync_state <> 'async', names LIKE '%*%' OR strpos(names, lower(application_name)) > 0))
+    FROM lower(current_setting('synchronous_standby_names')) AS names";
 
-const CONNECT_STANDBY: &str = "Although the readiness check has passed, new calls fail, because commits wait for a \
-    synchronous standby and none is connected. Connect a standby whose `application_name` is in \
-    `synchronous_standby_names`. Clearing that setting also ends the wait, but a failover can then lose records.";
+const CONNECT_STANDBY: &str = "not ready: new calls fail, because commits wait for a synchronous standby that is not \
+    connected; connect one whose `application_name` is in `synchronous_standby_names`; clearing that setting also ends \
+    the wait, but a failover can then lose records";
+
+/// Fails while commits wait for a standby. `Engine::ready` passes then, so that a service can start and replay.
+pub(super) async fn require_standbys(options: &PgConnectOptions, out: &Output) -> Result<(), Error> {
+    if query(options, "a synchronous standby", LACKS_STANDBY, out).await == Some(true) {
+        return Err(Exit::Failure.because(CONNECT_STANDBY));
+    }
+    Ok(())
+}
 
 pub(super) async fn check(options: &PgConnectOptions, out: &Output) {
     if let Some(schema) = query::<String>(options, "the table's schema", SCHEMA, out).await {
@@ -42,9 +55,6 @@ pub(super) async fn check(options: &PgConnectOptions, out: &Output) {
     }
     if query(options, "expired records", HAS_UNSWEPT_ROWS, out).await == Some(true) {
         out.remark(SCHEDULE_SWEEP);
-    }
-    if query(options, "a synchronous standby", LACKS_STANDBY, out).await == Some(true) {
-        out.remark(CONNECT_STANDBY);
     }
 }
 
