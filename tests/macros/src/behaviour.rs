@@ -26,3 +26,4 @@ mod renamed_facade;
 mod shared_receiver;
 mod uncompared;
 mod unit_structs;
+mod upgrades;

@@ -1,6 +1,6 @@
 use idem::{Error, idempotent};
 
-#[idempotent(key = id, unknown = |_| id > 0)]
+#[idempotent(name = "charge", key = id, unknown = |_| id > 0)]
 async fn charge(id: u8) -> Result<u8, Error> {
     Ok(id)
 }

@@ -4,7 +4,7 @@ fn is_timeout(error: &std::io::Error) -> bool {
     error.kind() == std::io::ErrorKind::TimedOut
 }
 
-#[idempotent(key = id, unknown = is_timeout)]
+#[idempotent(name = "charge", key = id, unknown = is_timeout)]
 async fn charge(id: u8) -> Result<u8, Error> {
     Ok(id)
 }
