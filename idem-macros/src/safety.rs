@@ -144,9 +144,9 @@ fn require_whole_arguments(operation: &Operation) -> Result<()> {
     let compared: Vec<_> = compared.map(|argument| argument.binding.ident.to_string()).collect();
     let tuple = compared.join(", ") + if compared.len() == 1 { "," } else { "" };
     let message = format!(
-        "{fix}; to keep the records of a deployed function, compare the same values, `fingerprint = ({tuple})`, \
-         taking the pattern's from that argument; if the last of them can be `None`, or if the key has compared \
-         fields, keep the pattern instead, name each part that it ignores, and add those names to `skip(…)`"
+        "{fix}; to keep the records of a deployed function, write `fingerprint = ({tuple})`, but read the pattern's \
+         values from that argument; if the last value can be `None`, or if the key has compared fields, keep the \
+         pattern instead, name each part that it ignores, and add those names to `skip(…)`"
     );
     Err(Error::new(span, message))
 }
