@@ -4,16 +4,12 @@ use std::env;
 use std::path::PathBuf;
 
 /// Common installation directories, in case `PATH` lacks them.
-const USUAL_PLACES: [&str; 5] = ["/usr/bin", "/usr/local/bin", "/opt/homebrew/bin", "/usr/sbin", "/snap/bin"];
+const USUAL_PLACES: &str = "/usr/bin:/usr/local/bin:/opt/homebrew/bin:/usr/sbin:/snap/bin";
 
 /// The first program of this name on `PATH`, else one in the usual places.
 #[must_use]
 pub fn find_program(name: &str) -> Option<PathBuf> {
-    let path = env::var_os("PATH").unwrap_or_default();
-    env::split_paths(&path)
-        .chain(USUAL_PLACES.map(PathBuf::from))
-        .map(|dir| dir.join(name))
-        .find(|candidate| candidate.is_file())
+    which::which(name).or_else(|_| which::which_in(name, Some(USUAL_PLACES), "/")).ok()
 }
 
 /// Returns the path in the environment variable `variable`, or else the result of [`find_program`]. The variable is not

@@ -69,12 +69,12 @@ pub(super) fn check(packages: &[PathBuf], bounds: &Versions) -> Result<Outcome, 
 /// Locks idem's direct dependencies to the lowest versions that resolve together, and removes those from `unproven`.
 /// All other crates get recent versions, because their bounds are not ours to test.
 fn lock_lowest(application: &Application, unproven: &mut Versions) -> Result<(), Error> {
-    let lowest = versions::direct(&application.resolve(&["-Z", "minimal-versions"])?);
+    let lowest = versions::direct(&application.resolve(&["-Z", "minimal-versions"])?)?;
     let pins = lowest.iter().enumerate().map(|(index, (name, version))| {
         format!("pin-{index} = {{ package = \"{name}\", version = \"={version}\", default-features = false }}\n")
     });
     application.write("pins", &format!("[dependencies]\n{}", pins.collect::<String>()))?;
-    let pinned = versions::direct(&application.resolve(&[])?);
+    let pinned = versions::direct(&application.resolve(&[])?)?;
     fs::remove_dir_all(application.member("pins")).map_err(failed)?;
     // The resolver can miss a bound: it takes the first solution, and no pin holds a range that spans major versions.
     for (name, bound) in unproven.difference(&pinned) {
@@ -87,7 +87,7 @@ fn lock_lowest(application: &Application, unproven: &mut Versions) -> Result<(),
                 .map_err(failed)?;
         }
     }
-    let locked = versions::direct(&application.lock()?);
+    let locked = versions::direct(&application.lock()?)?;
     unproven.retain(|bound| !locked.contains(bound));
     Ok(())
 }

@@ -72,10 +72,10 @@ fn add(driver: &str, idem: &str) -> Result<Application, Error> {
     application.resolve(&[])?;
 
     write("")?;
-    let before = versions::locked(&application.resolve(&[])?);
+    let before = versions::locked(&application.resolve(&[])?)?;
     write(idem)?;
     let added = cargo::check(&mut application.cargo(&["update", "--quiet", "--workspace"]))?;
-    let after = versions::locked(&application.lock()?);
+    let after = versions::locked(&application.lock()?)?;
     let rusqlites = after.iter().filter(|(name, _)| name == "rusqlite").count();
     if added != Outcome::Passed || !before.is_subset(&after) || rusqlites > 1 {
         return Err(failed(format!("idem does not accept the SQLite of `{driver}`; widen its range of rusqlite")));

@@ -1,57 +1,90 @@
 //! Reads versions from the manifests and lock files that cargo generates.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+
+use semver::VersionReq;
+use serde::Deserialize;
+
+use super::failed;
+use crate::error::Error;
 
 /// Crate names with their versions, which have three parts.
 pub(super) type Versions = BTreeSet<(String, String)>;
 
-/// Returns the lower bound of each third-party dependency in a packaged manifest, which has a table for each.
-pub(super) fn lower_bounds(manifest: &str) -> Versions {
-    let bound = |table: &str| {
-        let (path, key) = table.split_once("]\n")?.0.rsplit_once('.')?;
-        let name = value(table, "package").unwrap_or(key);
-        if !path.ends_with("dependencies") || path.ends_with("dev-dependencies") || is_idem(name) {
-            return None;
-        }
-        let lowest = value(table, "version")?.split(',').next()?.trim_start_matches(['>', '=', '^', '~', ' ']);
-        let parts: Vec<_> = lowest.split('.').chain(["0", "0"]).take(3).collect();
-        Some((name.to_owned(), parts.join(".")))
-    };
-    manifest.split("\n[").filter_map(bound).collect()
+/// A packaged manifest, or one of its `target` tables.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+struct Manifest {
+    dependencies: BTreeMap<String, Dependency>,
+    build_dependencies: BTreeMap<String, Dependency>,
+    target: BTreeMap<String, Manifest>,
+}
+
+#[derive(Deserialize)]
+struct Dependency {
+    version: String,
+    package: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Lock {
+    package: Vec<Package>,
+}
+
+#[derive(Deserialize)]
+struct Package {
+    name: String,
+    version: String,
+    #[serde(default)]
+    dependencies: Vec<String>,
+}
+
+/// Returns the lower bound of each third-party dependency in a packaged manifest.
+pub(super) fn lower_bounds(manifest: &str) -> Result<Versions, Error> {
+    let manifest: Manifest = toml::from_str(manifest).map_err(failed)?;
+    let tables = manifest.target.values().chain([&manifest]);
+    let dependencies = tables.flat_map(|table| table.dependencies.iter().chain(&table.build_dependencies));
+    let named = dependencies.map(|(key, it)| (it.package.as_ref().unwrap_or(key), &it.version));
+    named.filter(|(name, _)| !is_idem(name)).map(|(name, range)| Ok((name.clone(), lowest(range)?))).collect()
+}
+
+/// Returns the version at which `range` starts.
+fn lowest(range: &str) -> Result<String, Error> {
+    let parsed = VersionReq::parse(range).map_err(failed)?;
+    let first = parsed.comparators.first().ok_or_else(|| failed(format!("`{range}` has no lower bound")))?;
+    Ok(format!("{}.{}.{}", first.major, first.minor.unwrap_or(0), first.patch.unwrap_or(0)))
 }
 
 /// Returns the packages of a lock file.
-pub(super) fn locked(lock: &str) -> Versions {
-    let package = |table| Some((value(table, "name")?.to_owned(), value(table, "version")?.to_owned()));
-    lock.split("[[package]]").filter_map(package).collect()
+pub(super) fn locked(lock: &str) -> Result<Versions, Error> {
+    Ok(packages(lock)?.into_iter().map(|package| (package.name, package.version)).collect())
 }
 
 /// Returns the third-party packages of a lock file that idem's crates depend on directly.
-pub(super) fn direct(lock: &str) -> Versions {
-    let tables = lock.split("[[package]]").filter(|table| value(table, "name").is_some_and(is_idem));
-    let lines = tables.flat_map(str::lines);
-    let entries: Vec<_> = lines.filter_map(|line| line.strip_prefix(" \"")?.strip_suffix("\",")).collect();
+pub(super) fn direct(lock: &str) -> Result<Versions, Error> {
+    let (ours, others): (Vec<_>, Vec<_>) = packages(lock)?.into_iter().partition(|package| is_idem(&package.name));
+    let entries: BTreeSet<_> = ours.into_iter().flat_map(|package| package.dependencies).collect();
     // An entry has a version only if the name is ambiguous.
-    let is_direct = |(name, version): &(String, String)| {
-        entries.iter().any(|entry| entry == name || entry.split_once(' ') == Some((name, version)))
+    let is_direct = |Package { name, version, .. }: &Package| {
+        entries.contains(name) || entries.contains(&format!("{name} {version}"))
     };
-    locked(lock).into_iter().filter(|package| !is_idem(&package.0) && is_direct(package)).collect()
+    Ok(others.into_iter().filter(is_direct).map(|package| (package.name, package.version)).collect())
+}
+
+fn packages(lock: &str) -> Result<Vec<Package>, Error> {
+    Ok(toml::from_str::<Lock>(lock).map_err(failed)?.package)
 }
 
 fn is_idem(name: &str) -> bool {
     name.starts_with("idem-")
 }
 
-fn value<'a>(table: &'a str, key: &str) -> Option<&'a str> {
-    table.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(" = \"")?.strip_suffix('"'))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn listed(versions: Versions) -> Vec<String> {
-        versions.into_iter().map(|(name, version)| format!("{name} {version}")).collect()
+    fn listed(versions: Result<Versions, Error>) -> Vec<String> {
+        versions.unwrap().into_iter().map(|(name, version)| format!("{name} {version}")).collect()
     }
 
     #[test]
