@@ -1,4 +1,4 @@
-//! The store while its address leads to a read-only server, or its login is rejected.
+//! The store while its address leads to a read-only server or a pooler without a server, or its login is rejected.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -7,8 +7,11 @@ use futures_util::future::join_all;
 use idem::Engine;
 use idem::postgres::{PostgresError, PostgresStore};
 use idem::store::conformance::Intent;
+use idem::store::{Store as _, StoreError};
 use sqlx::postgres::PgPoolOptions;
+use sqlx::{Connection as _, Executor as _, PgConnection};
 use test_support::Proxy;
+use test_support::postgres::PgBouncer;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -145,4 +148,49 @@ async fn a_rejected_login_backs_off_only_once_it_has_lasted() {
         // A call would release its claim in the background, and those logins would be counted too.
         engine.inspect(&Intent::new().identity).await.unwrap_err();
     }
+}
+
+/// pgbouncer accepts the login, and disconnects the client at its first statement.
+#[tokio::test]
+async fn an_outage_behind_pgbouncer_backs_off_and_ends_with_pgbouncers() {
+    let Some(db) = Db::start(&[]).await else { return };
+    let server = Proxy::start(db.server.port()).unwrap();
+    let Some(bouncer) = PgBouncer::in_front_of_or_skip(server.port()) else { return };
+    let address = Proxy::start(bouncer.port()).unwrap();
+    let pool = pool(&url(address.port()));
+    let engine = Engine::new(PostgresStore::new(&pool));
+    eventually("calls succeed", async || burst(&engine).await).await;
+    let call_for = async |duration| {
+        let calls = async {
+            while !burst(&engine).await {
+                sleep(Duration::from_millis(5)).await;
+            }
+        };
+        timeout(duration, calls).await.expect_err("the server is down");
+    };
+
+    server.refuse(true);
+    server.cut();
+    call_for(Duration::from_secs(5)).await;
+    let (before, began) = (address.connections().accepted, Instant::now());
+    call_for(Duration::from_secs(3)).await;
+    let opened = u128::from(address.connections().accepted - before);
+    let pauses = began.elapsed().as_millis() / 250;
+    assert!(opened <= MAX_CONNECTIONS * (pauses + 2), "{opened} connections in {pauses} pauses");
+
+    // The engine keeps trying to withdraw each claim that is in doubt, but the store sends only the first four.
+    let store = PostgresStore::new(&pool);
+    let mut in_doubt = 0;
+    for _ in 0..12 {
+        let reply = timeout(PAUSE, store.claim(&Intent::new().claim())).await;
+        in_doubt += u32::from(matches!(reply, Ok(Err(StoreError::Ambiguous(_)))));
+    }
+    assert!(in_doubt <= 4, "{in_doubt}");
+
+    server.refuse(false);
+    bouncer.admin("SET server_login_retry = 0").unwrap();
+    let query = async || PgConnection::connect(&url(bouncer.port())).await?.execute("SELECT").await;
+    eventually("pgbouncer has recovered", async || query().await.is_ok()).await;
+    sleep(PAUSE).await;
+    ship(&engine, "order").await.unwrap();
 }

@@ -50,13 +50,23 @@ impl PgBouncer {
     /// If pgbouncer fails to start.
     #[must_use]
     pub fn as_documented_or_skip(server: &Postgres) -> Option<Self> {
+        Self::in_front_of_or_skip(server.port)
+    }
+
+    /// Like [`as_documented_or_skip`](Self::as_documented_or_skip), for a server that it reaches through the proxy at
+    /// `port`.
+    ///
+    /// # Panics
+    /// If pgbouncer fails to start.
+    #[must_use]
+    pub fn in_front_of_or_skip(port: u16) -> Option<Self> {
         let program = find_or_skip()?;
         let settings = if minor_version(&program).expect("pgbouncer's version") >= TRACKS_STATEMENTS_SINCE {
             format!("{TRANSACTION_MODE}\nmax_prepared_statements = 200")
         } else {
             SESSION_MODE.to_owned()
         };
-        Some(Self::start(&program, server.port, &settings).expect("a private pgbouncer"))
+        Some(Self::start(&program, port, &settings).expect("a private pgbouncer"))
     }
 
     fn start(program: &Path, target: u16, settings: &str) -> Result<Self, Error> {
