@@ -151,6 +151,19 @@ async fn a_dedicated_pool_sets_the_size_and_the_hooks() {
     assert!(ship(&engine, "order").await.unwrap_err().is_retryable());
 }
 
+#[tokio::test]
+async fn a_store_that_copies_a_pool_leaves_out_its_after_release_hook() {
+    let Some(db) = Db::start(&[]).await else { return };
+    let (sender, releases) = mpsc::channel();
+    let options = PgPoolOptions::new().after_release(move |_, _| {
+        let _ = sender.send(());
+        Box::pin(async { Ok(true) })
+    });
+    // These calls outnumber the connections, so they have to wait for releases.
+    assert!(burst(&engine(&options.connect_lazy(&db.server.url()).unwrap())).await);
+    assert_eq!(releases.try_iter().count(), 0);
+}
+
 /// Such a connection would be silent for the other runtimes whenever the first one stops.
 #[tokio::test]
 async fn a_connection_that_the_first_runtime_is_using_when_a_second_arrives_is_not_reused() {
@@ -160,7 +173,8 @@ async fn a_connection_that_the_first_runtime_is_using_when_a_second_arrives_is_n
         let _ = sender.send(thread::current().id());
         Box::pin(async { Ok(true) })
     });
-    let engine = engine(&options.connect_lazy(&db.server.url()).unwrap());
+    let store = PostgresStore::with_pool(options.connect_lazy(&db.server.url()).unwrap()).unwrap();
+    let engine = Engine::builder(store).store_timeout(LIMIT).build().unwrap();
     let mut first = pin!(ship(&engine, "first"));
     assert!(first.as_mut().now_or_never().is_none());
     let second = || {

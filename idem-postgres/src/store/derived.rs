@@ -23,6 +23,9 @@ impl DerivedPool {
         // The store replaces broken connections itself, so testing them first would only add a round trip.
         let options =
             source.options().clone().min_connections(0).max_connections(CONNECTIONS).test_before_acquire(false);
+        // The store leaves no state for an `after_release` hook to clean up, so that would add a round trip too. sqlx
+        // can replace a hook, but not remove it.
+        let options = options.after_release(|_, _| Box::pin(async { Ok(true) }));
         Self { source: source.clone(), own: options.connect_lazy_with((*copied).clone()), copied: Mutex::new(copied) }
     }
 
