@@ -5,18 +5,39 @@ DECLARE
     prefix text := quote_ident(current_schema()) || '.';
     routines oid[];
     version int;
+    other_schema text;
+    -- Supabase gives these roles every privilege on new tables, and lets clients on the internet assume them.
+    api_roles text := (
+        SELECT string_agg(name, ', ') FROM unnest('{anon,authenticated}'::text[]) AS name
+        WHERE to_regrole(name) IS NOT NULL AND name <> current_user);
 BEGIN
     -- Serialize installers. The first number is "idem" in ASCII.
     PERFORM pg_advisory_xact_lock(1768187245, hashtext(prefix));
 
     -- Check before each CREATE: even with IF NOT EXISTS, it needs privileges and can wait for a table lock.
     IF to_regclass(prefix || 'idem_records') IS NULL THEN
+        -- Parse the search_path, because current_schemas() omits a schema on which the role has lost USAGE. A table
+        -- that the role cannot write to belongs to another service.
+        SELECT quote_ident(nspname) INTO other_schema
+        FROM regexp_matches(current_setting('search_path'), '"((?:[^"]|"")*)"|([^[:space:],]+)', 'g') AS path (entry),
+            coalesce(replace(entry[1], '""', '"'), lower(entry[2] COLLATE "C")) AS listed,
+            pg_namespace JOIN pg_class ON relnamespace = pg_namespace.oid
+        WHERE nspname = CASE listed WHEN '$user' THEN current_user ELSE listed::name END AND nspname <> current_schema()
+            AND relname = 'idem_records' AND has_any_column_privilege(pg_class.oid, 'INSERT');
+        IF FOUND THEN
+            RAISE 'a new table %idem_records would take the place of %.idem_records, so duplicates would run again; '
+                'to keep those records, put % first on the search_path and check the role''s USAGE on it, or to start '
+                'without them, take it off the path', prefix, other_schema, other_schema;
+        END IF;
         CREATE TABLE IF NOT EXISTS idem_records (
             -- The "C" collation keeps the index valid across operating system upgrades.
             identity   text COLLATE "C" PRIMARY KEY,
             record     bytea NOT NULL,
             expires_at timestamptz NOT NULL
         );
+        IF api_roles IS NOT NULL THEN
+            EXECUTE 'REVOKE ALL ON idem_records FROM ' || api_roles;
+        END IF;
     END IF;
     IF to_regclass(prefix || 'idem_records_expiry') IS NULL THEN
         CREATE INDEX IF NOT EXISTS idem_records_expiry ON idem_records (expires_at);
@@ -26,6 +47,9 @@ BEGIN
             thing   text COLLATE "C" PRIMARY KEY,
             version bigint NOT NULL
         );
+        IF api_roles IS NOT NULL THEN
+            EXECUTE 'REVOKE ALL ON idem_versions FROM ' || api_roles;
+        END IF;
     END IF;
 
     -- The version is part of idem_claim's source, so it disappears if schema 1's script replaces the routines. It counts

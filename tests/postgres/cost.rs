@@ -10,6 +10,7 @@ use sqlx::postgres::PgPoolOptions;
 use sqlx::{Connection, PgConnection};
 
 use crate::support::{Db, LIMIT, capture, engine, eventually, pool, ship, ship_in};
+use crate::sweep::background::sweeps;
 
 /// A plan that was made while the table was empty would read all of it.
 #[tokio::test]
@@ -113,7 +114,7 @@ async fn calls_send_a_fixed_number_of_requests_without_keys_in_their_text() {
     let requests = || {
         let log = db.server.log().unwrap();
         assert!(!log.contains("secret"));
-        log.matches("LOG:  statement:").count() + log.matches("LOG:  execute").count()
+        log.matches("LOG:  statement:").count() + log.matches("LOG:  execute").count() - sweeps(&log)
     };
     // A first call, then a replay.
     for expected in [(2, 4), (1, 1)] {

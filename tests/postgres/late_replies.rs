@@ -26,8 +26,8 @@ async fn a_reply_that_nobody_awaits_is_no_sign_of_progress() {
         let mut store = PostgresStore::with_pool(pool.clone()).unwrap();
         store.set_timeout(Duration::from_secs(9));
         let claim = async || store.claim(&Intent::new().claim()).await;
-        // Prepare the statement on each connection, so that it takes one round trip.
-        for _ in 0..3 {
+        // Prepare the statement on each connection, so that it takes one round trip. The sweep can take a turn too.
+        for _ in 0..6 {
             claim().await.unwrap();
             until_idle(&pool).await;
         }

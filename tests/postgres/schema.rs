@@ -1,5 +1,7 @@
 //! Applying the schema, and sweeping expired records.
 
+mod search_path;
+
 use futures_util::future::join_all;
 use idem::postgres::SCHEMA;
 use idem::store::Store;
@@ -7,7 +9,7 @@ use idem::store::protocol::List;
 use sqlx::{Executor, PgConnection};
 use tokio::time::timeout;
 
-use crate::support::{Db, FIRST_SCHEMA, LIMIT, capture, engine, eventually, pool, ship};
+use crate::support::{Db, FIRST_SCHEMA, LIMIT, PREVIOUS_SCHEMA, capture, engine, eventually, pool, ship};
 
 pub(crate) const PARTITION: &str = r#"
     DROP TABLE idem_records;
@@ -46,7 +48,7 @@ async fn an_upgrade_does_not_wait_for_open_calls_and_keeps_results() {
     }
     open.commit().await.unwrap();
     // During a rolling deployment, each release applies its own schema at startup.
-    for (round, schema) in [SCHEMA, FIRST_SCHEMA, SCHEMA].into_iter().enumerate() {
+    for (round, schema) in [SCHEMA, FIRST_SCHEMA, SCHEMA, PREVIOUS_SCHEMA, SCHEMA].into_iter().enumerate() {
         db.run(schema).await;
         assert!(db.pay("order").await.is_replayed() && ship(&engine, "order").await.unwrap().is_replayed());
         assert!(!db.pay(&round.to_string()).await.is_replayed());
@@ -74,9 +76,34 @@ async fn the_documented_grants_suffice() {
 }
 
 #[tokio::test]
+async fn supabases_api_roles_get_no_privilege_on_new_tables() {
+    let Some(db) = Db::start(&[]).await else { return };
+    let privileged = || {
+        let query = "SELECT string_agg(DISTINCT grantee, ' ') FROM information_schema.table_privileges \
+            WHERE table_name IN ('idem_records', 'idem_versions') AND grantee <> 'postgres'";
+        db.server.psql(query).unwrap()
+    };
+    let reinstall = format!("DROP TABLE idem_records, idem_versions; {SCHEMA}");
+    for role in ["service_role", "anon", "authenticated"] {
+        db.run(&format!("CREATE ROLE {role}; ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO {role}")).await;
+        db.run(&reinstall).await;
+        assert_eq!(privileged(), "service_role");
+    }
+
+    // An existing table keeps its grants until the upgrade step revokes them.
+    db.run(&format!("DROP TABLE idem_records, idem_versions; {PREVIOUS_SCHEMA}; {SCHEMA}")).await;
+    assert_eq!(privileged(), "anon authenticated service_role");
+    db.run("REVOKE ALL ON idem_records, idem_versions FROM anon, authenticated").await;
+    assert_eq!(privileged(), "service_role");
+
+    db.run("DROP TABLE idem_records, idem_versions; GRANT CREATE ON SCHEMA public TO authenticated").await;
+    db.run(&format!("SET LOCAL ROLE authenticated; {SCHEMA}; TABLE idem_records; TABLE idem_versions")).await;
+}
+
+#[tokio::test]
 async fn tenant_schemas_do_not_share_locks() {
     let Some(db) = Db::start(&[]).await else { return };
-    db.run(&format!("CREATE SCHEMA tenant; SET LOCAL search_path = tenant, public; {SCHEMA}")).await;
+    db.run(&format!("CREATE SCHEMA tenant; SET LOCAL search_path = tenant; {SCHEMA}")).await;
     let mut first = db.pool.begin().await.unwrap();
     let mut second = db.pool.begin().await.unwrap();
     second.execute("SET LOCAL search_path = tenant, public").await.unwrap();

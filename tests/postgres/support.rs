@@ -10,6 +10,8 @@ use test_support::Postgres;
 
 pub(crate) const FIRST_SCHEMA: &str = include_str!("../compat/fixtures/70c77ef/schema.sql");
 pub(crate) const SECOND_SCHEMA: &str = include_str!("../compat/fixtures/2922253/schema.sql");
+/// The script of 0.1.21.
+pub(crate) const PREVIOUS_SCHEMA: &str = include_str!("../compat/fixtures/8e63eae/schema.sql");
 
 /// A limit that only a hang exceeds.
 pub(crate) const LIMIT: Duration = Duration::from_secs(20);

@@ -1,5 +1,7 @@
 //! The manual's command that sweeps one of several schemas.
 
+pub(crate) mod background;
+
 use std::process::{Command, Output};
 
 use idem::postgres::SCHEMA;

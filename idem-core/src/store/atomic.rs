@@ -124,6 +124,11 @@ pub trait RecordStore: fmt::Debug + Send + Sync + 'static {
         let _ = timeout;
     }
 
+    /// Notifies the store that it has replied to a call's claim, or that a body in a transaction has finished. Not
+    /// public API.
+    #[doc(hidden)]
+    fn on_call(&self) {}
+
     /// Like [`update`](Self::update), with a hint about the request that caused it. Not public API.
     #[doc(hidden)]
     fn update_hinted<R: Send>(
@@ -164,7 +169,11 @@ impl<S: RecordStore> Store for S {
     async fn claim(&self, request: &Claim) -> Result<ClaimReply, StoreError> {
         let hint = UpdateHint::Claim { locked: || ClaimReply::InFlight { left: Duration::from_secs(1) } };
         let reply = self.update_hinted(&request.identity, hint, |stored| protocol::claim(stored, request)).await;
-        or_corrupt(reply, ClaimReply::Corrupt)
+        or_corrupt(reply, ClaimReply::Corrupt).inspect(|_| self.on_call())
+    }
+
+    fn on_transaction_body(&self) {
+        self.on_call();
     }
 
     async fn renew(&self, request: &Renew) -> Result<RenewReply, StoreError> {

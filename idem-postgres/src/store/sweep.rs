@@ -1,0 +1,101 @@
+//! Deletes expired rows in the background, when calls prompt it.
+
+use std::mem::replace;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::runtime::Handle;
+use tokio::time::Instant;
+
+use super::connections::Connections;
+
+/// Deletes one batch. Postgres runs this message as one transaction, so a process that stops meanwhile leaves no row
+/// locked.
+///
+/// The commit waits for no standby, because a lost deletion is harmless. The planner's settings rule out the plans that
+/// read the whole table.
+const SWEEP: &str = "
+    SET LOCAL transaction_isolation = 'read committed'; SET LOCAL synchronous_commit = off;
+    SET LOCAL lock_timeout = '100ms'; SET LOCAL statement_timeout = '10s';
+    SET LOCAL enable_seqscan = off; SET LOCAL enable_sort = off; SET LOCAL jit = off;
+    DELETE FROM idem_records WHERE identity = ANY (ARRAY(
+        SELECT identity FROM idem_records WHERE expires_at < now() - interval '1 hour'
+        ORDER BY expires_at LIMIT 1000 FOR UPDATE SKIP LOCKED))";
+/// Longer than the script's `statement_timeout`, so that it expires only if the server is silent.
+const TIMEOUT: Duration = Duration::from_secs(15);
+const QUERY_CANCELED: &str = "57014";
+
+/// A sweep is due after this many calls, or at the first call after `INTERVAL`.
+const CALLS: u32 = 100;
+const INTERVAL: Duration = Duration::from_secs(60);
+/// The pause after a sweep, as a multiple of its duration. While a snapshot is open, as during a dump, each sweep has
+/// to pass the rows that all earlier ones have deleted.
+const PAUSE: u32 = 5;
+
+#[derive(Debug, Default)]
+pub(super) struct Sweeper(Arc<Mutex<State>>);
+
+#[derive(Debug, Default)]
+struct State {
+    /// The number of calls since the last sweep began.
+    calls: u32,
+    is_running: bool,
+    has_warned: bool,
+    /// When the pause after the last sweep ends.
+    paused_until: Option<Instant>,
+}
+
+impl Sweeper {
+    /// Counts a call, and starts a sweep if one is due.
+    pub(super) fn on_call(&self, connections: &Connections) {
+        // A call with `tx` can run on another executor.
+        if Handle::try_current().is_ok() && self.begin() {
+            let sweep = Sweep { state: Arc::clone(&self.0), started_at: Instant::now(), has_failed: false };
+            connections.runtime().spawn(sweep.run(connections.clone()));
+        }
+    }
+
+    fn begin(&self) -> bool {
+        let mut state = lock(&self.0);
+        state.calls = state.calls.saturating_add(1);
+        let wait = if state.calls >= CALLS { Duration::ZERO } else { INTERVAL };
+        let is_due = !state.is_running && state.paused_until.is_none_or(|until| until + wait <= Instant::now());
+        if is_due {
+            state.calls = 0;
+            state.is_running = true;
+        }
+        is_due
+    }
+}
+
+/// A running sweep. It ends when it is dropped, which also happens if its runtime shuts down.
+struct Sweep {
+    state: Arc<Mutex<State>>,
+    started_at: Instant,
+    has_failed: bool,
+}
+
+impl Sweep {
+    async fn run(mut self, connections: Connections) {
+        let Err(error) = connections.run_in_background(SWEEP, TIMEOUT).await else { return };
+        self.has_failed = true;
+        // Calls report an outage themselves, but they can succeed while the store lacks a grant or the expiry index.
+        let is_lasting = error.advice().is_some() || error.sqlstate() == Some(QUERY_CANCELED);
+        if is_lasting && !replace(&mut lock(&self.state).has_warned, true) {
+            tracing::warn!(%error, "cannot delete expired records");
+        }
+    }
+}
+
+impl Drop for Sweep {
+    fn drop(&mut self) {
+        let pause = if self.has_failed { INTERVAL } else { self.started_at.elapsed() * PAUSE };
+        let mut state = lock(&self.state);
+        state.is_running = false;
+        state.paused_until = Some(Instant::now() + pause);
+    }
+}
+
+fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
+    state.lock().unwrap_or_else(PoisonError::into_inner)
+}
