@@ -17,7 +17,7 @@ use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
 use syn::{
     Attribute, Error, FnArg, GenericArgument, Generics, Ident, Lifetime, ParenthesizedGenericArguments, Pat, Path,
-    PathArguments, ReceiverKind, Result, Type, TypeReference, parse_quote,
+    PathArguments, ReceiverKind, Result, Type, TypeReference, parse_quote_spanned,
 };
 
 use crate::function::{Body, Function, cfgs};
@@ -98,7 +98,8 @@ impl Detach {
             needs_copy(&argument.ty, generics).map_err(|error| Error::new(error.span(), BORROWED_GUARD))?;
             let span = argument.pat.span().resolved_at(Span::mixed_site());
             let ident = format_ident!("__idem_unnamed_{index}", span = span);
-            *argument.pat = parse_quote!(#ident);
+            // The parentheses hide the name from an `#[instrument]` below, which would start to log the argument.
+            *argument.pat = parse_quote_spanned!(span=> (#ident));
             self.hold(&ident, &cfgs(&argument.attrs));
         }
         Ok(())

@@ -47,8 +47,10 @@ impl Run for u8 {
     }
 }
 
+/// `Job` is not `Debug`, so this compiles only if `#[instrument]` still ignores the unnamed arguments.
 #[idempotent(key = id, detach)]
-async fn unnamed(id: u8, _: &u8, _: Option<Guard>, #[cfg(any())] _: Guard) -> Result<(), Error> {
+#[tracing::instrument]
+async fn unnamed(id: u8, _: &u8, _: Option<Job>, #[cfg(any())] _: Guard) -> Result<(), Error> {
     work().await
 }
 
@@ -71,6 +73,6 @@ async fn a_guard_in_self_is_held() {
 #[tokio::test(start_paused = true)]
 async fn a_guard_in_an_unnamed_argument_is_held() {
     idem::test_engine!();
-    assert_held(async |guard| unnamed(1, &0, Some(guard)).await).await;
+    assert_held(async |guard| unnamed(1, &0, Some(Job { id: 1, _guard: guard })).await).await;
     assert_held(async |guard| 0.boxed(1, guard).await).await;
 }
