@@ -54,15 +54,13 @@ impl DelayQueue {
         name.rsplit_once(".retry.").is_some_and(|(_, millis)| millis.parse().is_ok_and(|max| TIERS[1..].contains(&max)))
     }
 
-    /// Subscribes to this queue, unless a subscription is active. If `target` is set and the queue is missing, first
-    /// declares it so that its expired messages move to `target`.
-    pub(super) async fn ensure_subscribed(&self, connection: &Arc<Session>, target: Option<&str>) -> lapin::Result<()> {
+    /// Subscribes to this queue, unless a subscription is active. If the queue is missing, first declares it so that
+    /// its expired messages move to `target`.
+    pub(super) async fn ensure_subscribed(&self, connection: &Arc<Session>, target: &str) -> lapin::Result<()> {
         let mut subscription = self.subscription.lock().await;
         subscription.task.try_join_next();
         if subscription.task.is_empty() {
-            if target.is_some() {
-                subscription.declaring.send(queues::ensure(connection, &self.name, target)).await?;
-            }
+            subscription.declaring.send(queues::ensure(connection, &self.name, Some(target))).await?;
             let subscriber = subscription.subscribing.send(queues::subscribe(connection, &self.name, 1)).await?;
             let (stop, stopped) = oneshot::channel();
             subscription.task.spawn(stay_subscribed(subscriber, self.max, stopped));

@@ -91,8 +91,6 @@ table! {
     rabbitmq_relay_that_cannot_write: relay, RabbitMq::CannotWrite => Resumes;
     rabbitmq_relay_without_its_exchange: relay, RabbitMq::NoExchange => Resumes;
     #[ignore = "slow"]
-    rabbitmq_relay_on_one_connection_without_its_exchange: relay, RabbitMq::NoExchangeOrReconnect => Ends("no exchange");
-    #[ignore = "slow"]
     kafka_relay_in_an_outage: relay, Kafka::Down => Resumes;
     #[ignore = "slow"]
     kafka_relay_without_its_topic: relay, Kafka::NoTopic("q") => Resumes;

@@ -22,6 +22,7 @@ use lapin::options::{BasicGetOptions, BasicPublishOptions, QueueDeclareOptions, 
 use lapin::types::{AMQPValue, FieldTable};
 use lapin::{BasicProperties, Connection, ConnectionProperties};
 use test_support::RabbitMqServer;
+use tokio::sync::{Mutex, OnceCell};
 
 use crate::suite::{Broker, Ledger, consumer, next, numbers, shared_tests};
 use crate::{AppError, until};
@@ -32,16 +33,30 @@ pub(crate) struct Rabbit {
     pub(crate) connection: Arc<Connection>,
     pub(crate) queue: String,
     url: String,
+    publisher: OnceCell<RabbitMqPublisher>,
 }
 
 impl Rabbit {
     pub(crate) async fn connect(url: &str, queue: &str) -> Self {
         let connection = Connection::connect(url, ConnectionProperties::default()).await.unwrap();
-        Self { connection: connection.into(), queue: queue.to_owned(), url: url.to_owned() }
+        Self { connection: connection.into(), queue: queue.to_owned(), url: url.to_owned(), publisher: OnceCell::new() }
     }
 
     pub(crate) async fn open(&self, suffix: &str) -> RabbitMq {
-        RabbitMq::new(self.connection.clone(), &format!("{}{suffix}", self.queue)).await.unwrap()
+        // One test at a time creates its queues. If RabbitMQ takes more than five seconds for a quorum queue, the node
+        // can stop returning retries.
+        static DECLARING: Mutex<()> = Mutex::const_new(());
+        let _turn = DECLARING.lock().await;
+        RabbitMq::connect(dial(&self.url), &format!("{}{suffix}", self.queue)).await.unwrap()
+    }
+
+    async fn existing(&self) -> RabbitMq {
+        RabbitMq::existing(self.connection.clone(), &self.queue).await.unwrap()
+    }
+
+    /// Returns a publisher to the default exchange.
+    async fn publisher(&self) -> &RabbitMqPublisher {
+        self.publisher.get_or_try_init(|| RabbitMqPublisher::connect(dial(&self.url), "")).await.unwrap()
     }
 
     pub(crate) async fn ready(&self, suffix: &str) -> usize {
@@ -49,9 +64,7 @@ impl Rabbit {
         let passive = QueueDeclareOptions { passive: true, ..QueueDeclareOptions::default() };
         let queue =
             channel.queue_declare(format!("{}{suffix}", self.queue).into(), passive, FieldTable::default()).await;
-        // Delay queues exist only once they have been used.
-        assert!(queue.is_ok() || suffix.starts_with(".retry"), "{queue:?}");
-        queue.map_or(0, |queue| queue.message_count() as usize)
+        queue.unwrap().message_count() as usize
     }
 
     async fn subscribers(&self) -> u32 {
@@ -118,7 +131,7 @@ impl Broker for Rabbit {
     }
 
     async fn publish(&self, messages: &[Message]) {
-        RabbitMqPublisher::new(self.connection.clone(), "").publish(&self.queue, messages).await.unwrap();
+        self.publisher().await.publish(&self.queue, messages).await.unwrap();
     }
 
     async fn reject_dead_letters(&self, reject: bool) {
@@ -129,7 +142,7 @@ impl Broker for Rabbit {
             full.insert("x-max-length".into(), AMQPValue::LongInt(1));
             full.insert("x-overflow".into(), AMQPValue::LongString("reject-publish".into()));
             self.declare_classic(".dead", full).await;
-            RabbitMqPublisher::new(self.connection.clone(), "").publish(&dead, &numbers(1)).await.unwrap();
+            self.publisher().await.publish(&dead, &numbers(1)).await.unwrap();
         } else {
             // Deleting the full queue instead would race with the consumer's next write.
             let channel = self.connection.create_channel().await.unwrap();
@@ -138,15 +151,13 @@ impl Broker for Rabbit {
     }
 
     async fn redrive_with(&self, redrive: Redrive) -> RedriveReport {
-        self.open("").await.redrive_with(redrive).await.unwrap()
+        self.existing().await.redrive_with(redrive).await.unwrap()
     }
 
     async fn backlog(&self) -> usize {
-        // Each missing delay queue costs the connection a channel ID, so a long wait would use them all up.
-        let observer = Self::connect(&self.url, &self.queue).await;
         let mut total = 0;
         for suffix in [".retry.4000", ".retry.1000", ".retry.250", ""] {
-            total += observer.ready(suffix).await;
+            total += self.ready(suffix).await;
         }
         total
     }
@@ -158,13 +169,20 @@ shared_tests!(Rabbit);
 async fn only_the_unroutable_publishes_fail_when_many_run_concurrently() {
     let broker = Rabbit::start().await;
     let messages = numbers(1);
-    let publisher = RabbitMqPublisher::new(broker.connection.clone(), "");
+    let publisher = broker.publisher().await;
     let destinations = [&broker.queue, "nowhere", &"x".repeat(256)];
     let results = join_all((0..150).map(|n| publisher.publish(destinations[n % 3], &messages))).await;
     assert!(results.iter().enumerate().all(|(n, result)| result.is_ok() == (n % 3 == 0)));
-    assert!(!publisher.is_closed());
-    broker.connection.close(200, "OK".into()).await.unwrap();
-    until(async || publisher.is_closed()).await;
+}
+
+#[tokio::test]
+async fn a_source_from_existing_refuses_to_consume() {
+    let broker = Rabbit::start().await;
+    let ledger = Ledger::new();
+    broker.publish(&numbers(1)).await;
+    let result = consumer(broker.existing().await).run(json(|n| ledger.book(n)), ledger.handled(1)).await;
+    assert!(matches!(result, Err(QueueError::Config(text)) if text.contains("RabbitMq::connect")), "{result:?}");
+    assert_eq!(broker.ready("").await, 1);
 }
 
 #[tokio::test]
@@ -189,7 +207,7 @@ async fn a_restart_loop_does_not_exhaust_the_delivery_limit() {
 #[tokio::test]
 async fn a_dead_letter_keeps_its_properties_and_neither_expires_nor_fans_out() {
     let broker = Rabbit::start().await;
-    broker.open(".audit").await;
+    broker.declare_classic(".audit", FieldTable::default()).await;
     let mut headers = FieldTable::default();
     headers.insert("version".into(), AMQPValue::LongInt(7));
     let audit = AMQPValue::LongString(format!("{}.audit", broker.queue).into());

@@ -1,6 +1,5 @@
 //! The RabbitMQ queue names and headers of each release. `idem-queue` runs these tests with its `lapin` feature.
 
-use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use idem_queue::{Delivery, History, Message, Publisher, RabbitMq, RabbitMqPublisher, Reason, Redrive, Source};
@@ -39,11 +38,12 @@ async fn take(channel: &Channel, queue: &str) -> FieldTable {
 
 #[tokio::test]
 async fn queues_and_headers_of_3193f33_are_read_and_written() {
-    let connection = Arc::new(Connection::connect(&SERVER.url(), ConnectionProperties::default()).await.unwrap());
+    let connect = || async { Connection::connect(&SERVER.url(), ConnectionProperties::default()).await };
+    let connection = connect().await.unwrap();
     let channel = connection.create_channel().await.unwrap();
-    let mut source = RabbitMq::new(connection.clone(), "released").await.unwrap();
+    let mut source = RabbitMq::connect(connect, "released").await.unwrap();
     let message = Message::new("5").with_id("id").with_key("customer");
-    let publisher = RabbitMqPublisher::new(connection.clone(), "");
+    let publisher = RabbitMqPublisher::connect(connect, "").await.unwrap();
     publisher.publish("released", std::slice::from_ref(&message)).await.unwrap();
     let mut headers = take(&channel, "released").await;
 

@@ -1,6 +1,6 @@
 //! `idem redrive rabbitmq`
 
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use idem::queue::{Message, Publisher, RabbitMq, RabbitMqPublisher};
@@ -13,10 +13,10 @@ use crate::support::Shell;
 
 static SERVER: LazyLock<RabbitMqServer> = LazyLock::new(|| RabbitMqServer::start().unwrap());
 
-async fn open(queue: &str) -> (Arc<Connection>, RabbitMq, RabbitMqPublisher) {
-    let connection = Arc::new(Connection::connect(&SERVER.url(), ConnectionProperties::default()).await.unwrap());
-    let source = RabbitMq::new(Arc::clone(&connection), queue).await.unwrap();
-    (Arc::clone(&connection), source, RabbitMqPublisher::new(connection, ""))
+async fn open(queue: &str) -> (Connection, RabbitMq, RabbitMqPublisher) {
+    let connect = || async { Connection::connect(&SERVER.url(), ConnectionProperties::default()).await };
+    let source = RabbitMq::connect(connect, queue).await.unwrap();
+    (connect().await.unwrap(), source, RabbitMqPublisher::connect(connect, "").await.unwrap())
 }
 
 #[tokio::test]

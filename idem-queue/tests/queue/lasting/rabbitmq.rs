@@ -1,13 +1,9 @@
 //! The faults of RabbitMQ. The rows share a node, and each names its user, queue and exchange after itself.
 
-use std::cell::RefCell;
-use std::sync::Arc;
-
 use idem_queue::{Message, Publisher, RabbitMq, RabbitMqPublisher, Source};
+use lapin::ExchangeKind;
 use lapin::options::{BasicGetOptions, ExchangeDeclareOptions, ExchangeDeleteOptions, QueueBindOptions};
-use lapin::protocol::constants::REPLY_SUCCESS;
 use lapin::types::FieldTable;
-use lapin::{Connection, ExchangeKind};
 use test_support::Proxy;
 use tokio::task::spawn_blocking;
 
@@ -33,16 +29,12 @@ pub(super) enum Fault {
     /// A classic queue holds a message whose correlation ID is not UTF-8.
     Undecodable,
     NoExchange,
-    /// The exchange is missing, and the publisher is from `RabbitMqPublisher::new`.
-    NoExchangeOrReconnect,
 }
 
 pub(super) struct Server {
     fault: Fault,
     direct: Rabbit,
     proxy: Proxy,
-    /// The connection that the publisher has borrowed, which its owner must close.
-    lent: RefCell<Option<Arc<Connection>>>,
 }
 
 impl Fault {
@@ -54,7 +46,7 @@ impl Fault {
         }
         direct.open("").await;
         let proxy = Proxy::start(SERVER.port()).unwrap();
-        let server = Server { fault: self, direct, proxy, lent: RefCell::default() };
+        let server = Server { fault: self, direct, proxy };
         server.control("add_user", "secret").await;
         server.control("set_permissions", ".* .* .*").await;
         server.set_exchange(true).await;
@@ -117,7 +109,7 @@ impl Server {
             }
             Fault::FullDeadQueue => self.limit_dead_letters(1).await,
             Fault::Undecodable => self.direct.publish_with_correlation_id(b"order-\xff", 1).await,
-            Fault::NoExchange | Fault::NoExchangeOrReconnect => self.set_exchange(false).await,
+            Fault::NoExchange => self.set_exchange(false).await,
         }
     }
 
@@ -131,10 +123,7 @@ impl Server {
             Fault::NoDeadQueue => drop(self.direct.open("").await),
             Fault::FullDeadQueue => self.limit_dead_letters(1000).await,
             Fault::Undecodable => self.remove_undecodable().await,
-            Fault::NoExchange | Fault::NoExchangeOrReconnect => self.set_exchange(true).await,
-        }
-        if let Some(connection) = self.lent.take() {
-            connection.close(REPLY_SUCCESS, "OK".into()).await.unwrap();
+            Fault::NoExchange => self.set_exchange(true).await,
         }
     }
 
@@ -165,12 +154,6 @@ impl Queue for Server {
     }
 
     async fn publisher(&self) -> impl Publisher {
-        let is_first = self.proxy.connections().accepted == 0;
-        if self.fault == Fault::NoExchangeOrReconnect && is_first {
-            let connection = Arc::new(dial(&self.url())().await.unwrap());
-            self.lent.replace(Some(Arc::clone(&connection)));
-            return RabbitMqPublisher::new(connection, self.name());
-        }
         RabbitMqPublisher::connect(dial(&self.url()), self.name()).await.unwrap()
     }
 

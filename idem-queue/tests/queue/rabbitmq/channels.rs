@@ -5,8 +5,6 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use idem_queue::{History, Message, Publisher, RabbitMq, RabbitMqPublisher, Reason, Source};
 use lapin::options::BasicQosOptions;
-use lapin::types::FieldTable;
-use lapin::{Channel, Connection};
 use test_support::Proxy;
 use tokio::time::{advance, pause, resume, timeout};
 
@@ -22,51 +20,6 @@ async fn skip(seconds: u64) {
     pause();
     advance(Duration::from_secs(seconds)).await;
     resume();
-}
-
-async fn take_every_channel(connection: &Connection) -> Vec<Channel> {
-    let mut channels = Vec::new();
-    while let Ok(channel) = connection.create_channel().await {
-        channels.push(channel);
-    }
-    channels
-}
-
-#[tokio::test]
-async fn a_publisher_that_cannot_reconnect_closes_after_a_minute_without_a_channel() {
-    let broker = Rabbit::connect(&format!("{}?channel_max=8", SERVER.url()), "").await;
-    let publisher = RabbitMqPublisher::new(broker.connection.clone(), "missing");
-    let failure = async || publisher.publish("q", &numbers(1)).await.unwrap_err().to_string();
-    for _ in 0..30 {
-        failure().await;
-    }
-    assert!(!publisher.is_closed());
-    skip(60).await;
-    let error = failure().await;
-    assert!(error.contains("run out of channels") && error.contains("no exchange 'missing'"), "{error}");
-    assert!(publisher.is_closed());
-}
-
-#[tokio::test]
-async fn a_shared_connection_that_is_full_for_moments_does_not_close_its_publisher() {
-    let broker = Rabbit::start().await;
-    let shared = Rabbit::connect(&format!("{}?channel_max=8", SERVER.url()), "").await.connection;
-    let publisher = RabbitMqPublisher::new(shared.clone(), "");
-    let publish = async || publisher.publish(&broker.queue, &numbers(1)).await;
-    let mut taken = take_every_channel(&shared).await;
-    publish().await.unwrap_err();
-    // The publisher cannot know what happened while it was idle.
-    skip(600).await;
-    assert!(!publisher.is_closed());
-    publish().await.unwrap_err();
-    assert!(!publisher.is_closed());
-
-    taken.pop();
-    until(async || publish().await.is_ok()).await;
-    skip(61).await;
-    let (first, second) = tokio::join!(publish(), publish());
-    assert!(first.is_ok() && second.is_err());
-    assert!(!publisher.is_closed());
 }
 
 #[tokio::test]
@@ -112,16 +65,6 @@ async fn an_old_refusal_does_not_fail_a_later_request() {
     let source = broker.open("").await;
     for _ in 0..70 {
         assert_eq!(source.count_dead_letters().await.unwrap(), 0);
-    }
-}
-
-#[tokio::test]
-async fn a_test_can_poll_the_backlog_for_longer_than_its_channels_last() {
-    let broker = Rabbit::connect(&format!("{}?channel_max=8", SERVER.url()), "polled").await;
-    broker.declare_classic("", FieldTable::default()).await;
-    broker.publish(&numbers(1)).await;
-    for _ in 0..20 {
-        assert_eq!(broker.backlog().await, 1);
     }
 }
 
@@ -186,14 +129,16 @@ async fn a_long_batch_names_the_refusal_that_closed_its_channel() {
 }
 
 #[tokio::test]
-async fn a_publisher_leaves_a_shared_connection_open_after_refusals() {
-    let broker = Rabbit::connect(&format!("{}?channel_max=8", SERVER.url()), "").await;
-    let own = broker.connection.create_channel().await.unwrap();
-    let publisher = RabbitMqPublisher::new(broker.connection.clone(), "missing");
-    for _ in 0..20 {
-        publisher.publish("q", &numbers(1)).await.unwrap_err();
+async fn a_source_leaves_a_shared_connection_open_after_refusals() {
+    let broker = Rabbit::start().await;
+    let shared = Rabbit::connect(&format!("{}?channel_max=16", SERVER.url()), &broker.queue).await;
+    let own = shared.connection.create_channel().await.unwrap();
+    let source = shared.existing().await;
+    broker.delete(".dead").await;
+    for _ in 0..40 {
+        source.count_dead_letters().await.unwrap_err();
     }
-    drop(publisher);
+    drop(source);
     for _ in 0..20 {
         own.basic_qos(1, BasicQosOptions::default()).await.unwrap();
     }

@@ -50,14 +50,14 @@ async fn outcomes(broker: &Rabbit, count: usize) -> (usize, usize) {
 }
 
 /// Returns how many consumers a fatal message ends before it is dead-lettered, up to ten.
-async fn exits(broker: &Rabbit, open: impl AsyncFn(u32) -> RabbitMq) -> u32 {
+async fn exits(broker: &Rabbit) -> u32 {
     for exits in 0..10 {
         let crash = &Notify::new();
         let fatal = |_: Message| async {
             crash.notify_one();
             pending::<Result<(), AppError>>().await
         };
-        let consuming = consumer(open(exits).await).run(fatal, until(async || broker.ready(".dead").await > 0));
+        let consuming = consumer(connect(broker).await).run(fatal, until(async || broker.ready(".dead").await > 0));
         tokio::select! {
             () = crash.notified() => {}
             result = consuming => return result.map(|()| exits).unwrap(),
@@ -112,7 +112,7 @@ async fn a_message_that_is_viewed_before_and_after_its_copy_still_runs() {
 async fn a_fatal_message_ends_eight_consumers_of_a_quorum_queue() {
     let broker = Quorum::start().await.0;
     broker.publish(&numbers(1)).await;
-    assert_eq!(exits(&broker, async |_| connect(&broker).await).await, 8);
+    assert_eq!(exits(&broker).await, 8);
 }
 
 #[tokio::test]
@@ -120,7 +120,7 @@ async fn the_owners_delivery_limit_stops_a_fatal_message() {
     let broker = Quorum::start().await.0;
     broker.declare_quorum_with("x-delivery-limit", AMQPValue::LongInt(2)).await;
     broker.publish(&numbers(1)).await;
-    assert_eq!(exits(&broker, async |_| connect(&broker).await).await, 3);
+    assert_eq!(exits(&broker).await, 3);
 }
 
 #[tokio::test]
@@ -135,7 +135,7 @@ async fn an_old_delivery_count_does_not_condemn_a_harmless_message() {
 async fn an_old_delivery_count_does_not_hide_a_fatal_message() {
     let broker = Classic::start().await.0;
     broker.publish(&[Message::new("0").with_header("x-delivery-count", "1")]).await;
-    assert_eq!(exits(&broker, async |_| connect(&broker).await).await, 5);
+    assert_eq!(exits(&broker).await, 5);
 }
 
 #[tokio::test]
@@ -143,15 +143,5 @@ async fn a_fatal_message_that_is_too_large_to_copy_is_stopped_by_the_brokers_cou
     let broker = Quorum::start().await.0;
     let large = vec![b'x'; broker.connection.configuration().frame_max() as usize - 1000];
     broker.publish(&[Message::new("0").with_header("large", large)]).await;
-    assert_eq!(exits(&broker, async |_| connect(&broker).await).await, 5);
-}
-
-/// A source from `new` counts as every source of 0.1.8 does on a quorum queue.
-#[tokio::test]
-async fn a_fatal_message_is_stopped_beside_a_source_that_trusts_the_brokers_count() {
-    let broker = Quorum::start().await.0;
-    broker.publish(&numbers(1)).await;
-    let alternate = async |exits: u32| if exits % 2 == 1 { connect(&broker).await } else { broker.open("").await };
-    let exits = exits(&broker, alternate).await;
-    assert!((5..10).contains(&exits), "{exits}");
+    assert_eq!(exits(&broker).await, 5);
 }

@@ -1,9 +1,13 @@
 //! Alarms, policies, missing permissions and lost connections.
 
 use std::cell::Cell;
+use std::future::ready;
+use std::sync::Mutex;
 
 use futures_util::future::poll_immediate;
 use idem_queue::{History, Message, Publisher, RabbitMq, RabbitMqPublisher, Reason, Source, json};
+use lapin::BasicProperties;
+use lapin::options::BasicPublishOptions;
 use test_support::{Direction, Proxy, RabbitMqServer};
 use tokio::time::sleep;
 
@@ -24,24 +28,27 @@ async fn drain(source: RabbitMq, count: usize, error: AppError) {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_publish_that_is_cancelled_during_an_alarm_leaves_a_shared_connection_open() {
+async fn a_publish_that_is_cancelled_during_an_alarm_leaves_its_connection_open() {
     let server = RabbitMqServer::start().unwrap();
-    let broker = Rabbit::connect(&server.url(), "alarm").await;
-    broker.open("").await;
-    let publisher = RabbitMqPublisher::new(broker.connection.clone(), "");
+    Rabbit::connect(&server.url(), "alarm").await.open("").await;
+    let connection = dial(&server.url())().await.unwrap();
+    let status = connection.status().clone();
+    let connection = Mutex::new(Some(connection));
+    let connect_once = move || ready(connection.lock().unwrap().take().ok_or("the connection was replaced"));
+    let publisher = RabbitMqPublisher::connect(connect_once, "").await.unwrap();
     // The batch exceeds the socket's buffers, so some of its frames are still in lapin when it is cancelled.
     let batch = vec![Message::new(vec![0; 1 << 20]); 40];
     server.control(&["set_vm_memory_high_watermark", "absolute", "1MB"]).unwrap();
     tokio::select! {
         () = async { loop { publisher.publish("alarm", &batch).await.unwrap() } } => {}
         () = async {
-            until(async || broker.connection.status().blocked()).await;
+            until(async || status.blocked()).await;
             sleep(ms(1000)).await;
         } => {}
     }
     server.control(&["set_vm_memory_high_watermark", "0.6"]).unwrap();
     publisher.publish("alarm", &numbers(1)).await.unwrap();
-    assert!(broker.connection.status().connected());
+    assert!(status.connected());
 }
 
 #[tokio::test]
@@ -49,7 +56,7 @@ async fn retries_survive_a_memory_alarm_and_a_restart() {
     let mut server = RabbitMqServer::start().unwrap();
     let proxy = Proxy::start(server.port()).unwrap();
     let url = format!("amqp://127.0.0.1:{}/%2f", proxy.port());
-    for (queue, count) in [("single", 300), ("running", 300), ("starting", 30), ("restart", 1)] {
+    for (queue, count) in [("running", 300), ("starting", 30), ("restart", 1)] {
         let broker = Rabbit::connect(&url, queue).await;
         broker.open("").await;
         broker.publish(&numbers(count)).await;
@@ -57,13 +64,16 @@ async fn retries_survive_a_memory_alarm_and_a_restart() {
     let running = RabbitMq::connect(dial(&url), "running").await.unwrap();
     let publisher = RabbitMqPublisher::connect(dial(&url), "").await.unwrap();
     server.control(&["set_vm_memory_high_watermark", "absolute", "1MB"]).unwrap();
-    let witness = Rabbit::connect(&url, "witness").await;
-    witness.open("").await;
+    // RabbitMQ reports an alarm only to a connection that publishes.
+    let witness = dial(&url)().await.unwrap();
+    let channel = witness.create_channel().await.unwrap();
+    let publish = || {
+        channel.basic_publish("".into(), "".into(), BasicPublishOptions::default(), b"1", BasicProperties::default())
+    };
     tokio::select! {
-        () = async { loop { witness.publish(&numbers(1)).await } } => {}
-        () = until(async || witness.connection.status().blocked()) => {}
+        () = until(async || publish().await.is_err()) => panic!("the connection has closed"),
+        () = until(async || witness.status().blocked()) => {}
     }
-    drain(Rabbit::connect(&url, "single").await.open("").await, 300, AppError::Unavailable).await;
     drain(running, 300, AppError::Failed).await;
     drain(RabbitMq::connect(dial(&url), "starting").await.unwrap(), 29, AppError::Invalid).await;
 
@@ -76,7 +86,6 @@ async fn retries_survive_a_memory_alarm_and_a_restart() {
     let again = next(&source).await;
     assert_eq!(again.message.id, lost.message.id);
     source.dead_letter(&again, &Reason::unparsable("")).await.unwrap();
-    assert!(!publisher.is_closed());
     publisher.publish("restart", &numbers(1)).await.unwrap();
 }
 
@@ -166,15 +175,11 @@ async fn a_length_limit_does_not_delete_dead_letters() {
 }
 
 #[tokio::test]
-async fn a_user_who_cannot_publish_is_rejected_by_connect_and_loses_nothing_with_new() {
+async fn a_user_who_cannot_publish_is_rejected_by_connect() {
     SERVER.control(&["add_user", "reader", "secret"]).unwrap();
     SERVER.control(&["set_permissions", "reader", ".*", "^$", ".*"]).unwrap();
     let broker = Rabbit::start().await;
     let url = SERVER.url().replace("//", "//reader:secret@");
-    broker.publish(&numbers(10)).await;
-    drain(Rabbit::connect(&url, &broker.queue).await.open("").await, 10, AppError::Failed).await;
-
-    RabbitMq::connect(dial(&SERVER.url()), &broker.queue).await.unwrap();
     let error = RabbitMq::connect(dial(&url), &broker.queue).await.unwrap_err();
     assert!(error.to_string().contains("amq.default"), "{error}");
     let error = RabbitMq::connect(dial(&url.replace("secret", "mistyped")), &broker.queue).await.unwrap_err();
@@ -194,7 +199,8 @@ async fn crashes_while_a_retry_waits_count_as_one_at_most() {
     }
     let before = next(&source).await.crashes;
     assert!(before <= 1, "{before}");
-    for crashes in 1..=3 {
+    // The broker's count is trusted up to three crashes.
+    for crashes in 1..=2 {
         // The last delivery is unsettled.
         source.close().await.unwrap();
         source = started(broker.open("").await).await;
@@ -233,7 +239,7 @@ async fn a_deleted_queue_stops_a_source_that_reconnects_but_a_broker_without_dat
             broker.delete(suffix).await;
         }
         proxy.refuse(false);
-        let publisher = RabbitMqPublisher::new(broker.connection.clone(), "");
+        let publisher = broker.publisher().await;
         let mut outcome = Ok(());
         until(async || {
             outcome = source.receive(1).await.map(drop);

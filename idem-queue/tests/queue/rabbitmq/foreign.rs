@@ -1,6 +1,6 @@
 //! Messages that other clients can publish, but lapin cannot.
 
-use idem_queue::{History, Message, RabbitMq, Reason, Redrive, Source, json};
+use idem_queue::{History, Message, Publisher, RabbitMq, RabbitMqPublisher, Reason, Redrive, Source, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -20,9 +20,9 @@ impl Rabbit {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("amqp://{}/%2f", listener.local_addr().unwrap());
         let publishing = async {
-            let broker = Self::connect(&url, &self.queue).await;
+            let publisher = RabbitMqPublisher::connect(dial(&url), "").await.unwrap();
             for _ in 0..count {
-                broker.publish(&[message(placeholder.clone())]).await;
+                publisher.publish(&self.queue, &[message(placeholder.clone())]).await.unwrap();
             }
         };
         tokio::select! {

@@ -1,8 +1,7 @@
-//! The shared suite on sources from `connect`, with a quorum and a classic work queue.
+//! The shared suite on sources that unsubscribe on shutdown, with a quorum and a classic work queue.
 
 use idem_queue::{Message, RabbitMq, Redrive, RedriveReport, Source};
 use lapin::types::FieldTable;
-use tokio::sync::Mutex;
 
 use super::{Rabbit, SERVER, dial};
 use crate::suite::Broker;
@@ -22,15 +21,11 @@ impl<const IS_CLASSIC: bool> Broker for Connected<IS_CLASSIC> {
     const SLOW_MILLIS: u64 = Rabbit::SLOW_MILLIS;
 
     async fn start() -> Self {
-        // One test at a time creates its queues. If RabbitMQ takes more than five seconds for a quorum queue, the node
-        // can stop returning retries.
-        static DECLARING: Mutex<()> = Mutex::const_new(());
         let broker = Rabbit::connect(&SERVER.url(), std::thread::current().name().unwrap()).await;
-        let _turn = DECLARING.lock().await;
         if IS_CLASSIC {
             broker.declare_classic("", FieldTable::default()).await;
         }
-        open(&SERVER.url(), &broker.queue).await;
+        broker.open("").await;
         Self(broker)
     }
 

@@ -1,6 +1,6 @@
 //! Crash counts, standard properties and oversized headers.
 
-use idem_queue::{Message, Publisher, RabbitMq, RabbitMqPublisher, Reason, Source};
+use idem_queue::{Message, Publisher, RabbitMq, Reason, Source};
 use lapin::BasicProperties;
 use lapin::options::BasicGetOptions;
 use lapin::types::FieldTable;
@@ -24,12 +24,13 @@ async fn quorum_and_classic_queues_count_crashes_but_not_shutdowns() {
             assert_eq!((delivery.crashes, delivery.is_first), (crashes, crashes == 0));
         }
         until(async || broker.ready("").await == 1).await;
-        let mut idle = started(broker.open("").await).await;
+        let mut idle = open().await;
         until(async || broker.ready("").await == 0).await;
         idle.close().await.unwrap();
         let mut source = open().await;
         let delivery = next(&source).await;
-        assert_eq!(delivery.crashes, 3);
+        // A shutdown does not store the count of a quorum queue, which may include the views of an operator.
+        assert_eq!(delivery.crashes, if is_classic { 3 } else { 1 });
         source.retry(&delivery, ms(100)).await.unwrap();
         let delivery = next(&source).await;
         assert_eq!((delivery.crashes, delivery.is_first), (0, false));
@@ -83,7 +84,7 @@ async fn standard_properties_are_set_and_read_as_headers() {
     for (name, value) in message.with_header("idem-expiration", "600000").with_header("idem-user-id", "guest").headers {
         assert_eq!(received.header(&name), Some(&value[..]), "{name}");
     }
-    let publisher = RabbitMqPublisher::new(broker.connection.clone(), "");
+    let publisher = broker.publisher().await;
     for name in ["idem-amqp-priority", "idem-amqp-unknown"] {
         publisher.publish(&broker.queue, &[Message::new("1").with_header(name, "256")]).await.unwrap_err();
     }
@@ -125,7 +126,8 @@ async fn the_relay_publishes_the_rows_around_an_oversized_header() {
         enqueue(&mut tx, &broker.queue, &message).await.unwrap();
     }
     tx.commit().await.unwrap();
-    let relay = Relay::new(pool.clone(), RabbitMqPublisher::new(broker.connection.clone(), ""));
+    let relay =
+        Relay::new(pool.clone(), idem_queue::RabbitMqPublisher::connect(dial(&SERVER.url()), "").await.unwrap());
     let observer = Rabbit::connect(&SERVER.url(), &broker.queue).await;
     relay.run(until(async || observer.ready("").await == 2)).await.unwrap();
 

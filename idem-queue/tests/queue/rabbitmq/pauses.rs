@@ -76,12 +76,11 @@ async fn subscribers_during_a_suspect(broker: &Rabbit, source: RabbitMq, concurr
 }
 
 #[tokio::test]
-async fn only_a_source_from_connect_that_prefetches_unsubscribes_for_a_suspect() {
+async fn only_a_source_that_prefetches_unsubscribes_for_a_suspect() {
     // A quorum queue keeps counting a cancelled subscriber until its messages are settled.
     let broker = Classic::start().await.0;
     assert_eq!(subscribers_during_a_suspect(&broker, connect(&broker).await, 4).await, 0);
     assert_eq!(subscribers_during_a_suspect(&broker, connect(&broker).await, 1).await, 1);
-    assert_eq!(subscribers_during_a_suspect(&broker, broker.open("").await, 4).await, 1);
 }
 
 #[tokio::test]
@@ -141,8 +140,8 @@ async fn the_single_active_consumer_of_a_quorum_queue_keeps_its_turn() {
     let active = started(connect(&broker).await).await;
     broker.publish(&numbers(1)).await;
     let _suspect = next(&active).await;
-    // Unlike a source from `connect`, this one has subscribed once it has started.
-    let standby = started(broker.open("").await).await;
+    let standby = started(connect(&broker).await).await;
+    until(async || broker.subscribers().await == 2).await;
 
     active.pause().await.unwrap();
     broker.publish(&numbers(1)).await;

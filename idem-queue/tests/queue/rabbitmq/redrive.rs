@@ -8,7 +8,7 @@ use lapin::options::{BasicGetOptions, BasicNackOptions, BasicPublishOptions, Que
 use lapin::types::{AMQPValue, FieldTable};
 use tokio::time::timeout;
 
-use super::{Rabbit, next, started};
+use super::{Rabbit, SERVER, dial, next, started};
 use crate::suite::{Broker, numbers};
 use crate::{ms, until};
 
@@ -31,8 +31,7 @@ impl Rabbit {
         self.declare_classic(".dead", arguments).await;
         let letters: Vec<Message> =
             numbers(count).into_iter().map(|message| message.with_header("idem-dead-reason", "mismatch")).collect();
-        let publisher = RabbitMqPublisher::new(self.connection.clone(), "");
-        publisher.publish(&format!("{}.dead", self.queue), &letters).await.unwrap();
+        self.publisher().await.publish(&format!("{}.dead", self.queue), &letters).await.unwrap();
     }
 
     async fn take_dead_letters(&self) -> Vec<u32> {
@@ -192,7 +191,7 @@ async fn a_message_that_the_broker_dead_lettered_keeps_its_routing_key() {
     let queue = broker.queue.clone().into();
     channel.queue_bind(queue, "amq.direct".into(), KEY.into(), QueueBindOptions::default(), table([])).await.unwrap();
     let expiring = Message::new("1").with_header("idem-amqp-expiration", "1");
-    let publisher = RabbitMqPublisher::new(broker.connection.clone(), "amq.direct");
+    let publisher = RabbitMqPublisher::connect(dial(&SERVER.url()), "amq.direct").await.unwrap();
     publisher.publish(KEY, &[expiring.clone(), expiring]).await.unwrap();
     until(async || broker.ready(".dead").await == 2).await;
 

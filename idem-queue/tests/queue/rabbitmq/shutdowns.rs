@@ -19,6 +19,8 @@ async fn a_source_unsubscribes_early_only_on_request_and_if_it_prefetches() {
     let broker = Rabbit::start().await;
     for (unsubscribes, concurrency, subscribers) in [(false, 4, 1), (true, 1, 1), (true, 4, 0)] {
         let mut source = open(&broker, unsubscribes, concurrency).await;
+        broker.publish(&numbers(1)).await;
+        source.ack(&next(&source).await).await.unwrap();
         source.stop().await.unwrap();
         assert_eq!(broker.subscribers().await, subscribers);
         source.close().await.unwrap();
@@ -43,6 +45,8 @@ async fn after_unsubscribing_neither_prefetched_messages_nor_retries_wait_in_the
 #[tokio::test]
 async fn closing_repeats_a_copy_that_failed_when_the_source_unsubscribed() {
     let broker = Rabbit::start().await;
+    let mut source = broker.open("").await.unsubscribe_on_shutdown(true);
+    broker.delete(".retry.250").await;
     // This delay queue rejects every copy, because the source cannot subscribe to it while it is another connection's.
     let owner = Rabbit::connect(&SERVER.url(), &broker.queue).await;
     let mut full = FieldTable::default();
@@ -52,7 +56,7 @@ async fn closing_repeats_a_copy_that_failed_when_the_source_unsubscribed() {
     let channel = owner.connection.create_channel().await.unwrap();
     channel.queue_declare(format!("{}.retry.250", broker.queue).into(), exclusive, full).await.unwrap();
 
-    let mut source = open(&broker, true, 4).await;
+    source.start(4).await.unwrap();
     broker.publish(&numbers(1)).await;
     source.retry(&next(&source).await, ms(0)).await.unwrap();
     source.stop().await.unwrap();

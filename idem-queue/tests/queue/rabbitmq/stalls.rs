@@ -1,9 +1,8 @@
 //! lapin's automatic recovery, a broker that does not reply, and URLs that can never work.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use idem_queue::{Publisher, QueueError, RabbitMq, RabbitMqPublisher, Redrive, Source, json};
+use idem_queue::{Publisher, QueueError, RabbitMq, RabbitMqPublisher, Redrive, json};
 use lapin::{Connection, ConnectionProperties};
 use test_support::{Direction, Proxy};
 use tokio::time::{pause, resume, timeout};
@@ -48,19 +47,6 @@ async fn connect_replaces_a_recovering_connection_that_was_reset_during_an_ack()
 }
 
 #[tokio::test]
-async fn new_fails_if_its_connection_cannot_recover_from_a_reset_during_an_ack() {
-    let broker = Rabbit::start().await;
-    let proxy = Proxy::start(SERVER.port()).unwrap();
-    broker.publish(&numbers(50)).await;
-    let connection = Arc::new(recovering(url(&proxy)).await.unwrap());
-    let source = RabbitMq::new(connection.clone(), &broker.queue).await.unwrap();
-    // The consumer finishes if lapin does recover.
-    if let Err(error) = consume_across_a_reset(source, &proxy).await {
-        assert!(error.to_string().contains("cannot recover") && connection.status().reconnecting(), "{error}");
-    }
-}
-
-#[tokio::test]
 async fn a_replaced_connection_is_closed_when_it_recovers() {
     let broker = Rabbit::start().await;
     let proxy = Proxy::start(SERVER.port()).unwrap();
@@ -83,29 +69,11 @@ async fn a_replaced_connection_is_closed_when_it_recovers() {
 }
 
 #[tokio::test]
-async fn new_outlasts_a_recovery_and_leaves_no_subscription_if_dropped_during_one() {
-    let broker = Rabbit::start().await;
-    let proxy = Proxy::start(SERVER.port()).unwrap();
-    let connection = Arc::new(recovering(url(&proxy)).await.unwrap());
-    let source = started(RabbitMq::new(connection.clone(), &broker.queue).await.unwrap()).await;
-    let dropped = started(RabbitMq::new(connection.clone(), &broker.queue).await.unwrap()).await;
-    proxy.cut();
-    until(async || source.receive(1).await.unwrap().is_empty() && !connection.status().connected()).await;
-    drop(dropped);
-    until(async || source.receive(1).await.unwrap().is_empty() && connection.status().connected()).await;
-    broker.publish(&numbers(40)).await;
-    for _ in 0..40 {
-        source.ack(&next(&source).await).await.unwrap();
-    }
-}
-
-#[tokio::test]
 async fn requests_fail_if_the_broker_never_replies() {
     let broker = Rabbit::start().await;
     let proxy = Proxy::start(SERVER.port()).unwrap();
     let silent = Rabbit::connect(&url(&proxy), &broker.queue).await;
-    let mut running = started(silent.open("").await).await;
-    let mut starting = silent.open("").await;
+    let source = silent.existing().await;
     let publisher = RabbitMqPublisher::connect(dial(&url(&proxy)), "").await.unwrap();
     let messages = numbers(1);
     publisher.publish(&broker.queue, &messages).await.unwrap();
@@ -113,10 +81,9 @@ async fn requests_fail_if_the_broker_never_replies() {
     pause();
     let requests = async {
         [
-            RabbitMq::new(silent.connection.clone(), &broker.queue).await.map(drop),
-            starting.start(1).await,
-            starting.redrive_with(Redrive::new()).await.map(drop),
-            running.close().await,
+            RabbitMq::existing(silent.connection.clone(), &broker.queue).await.map(drop),
+            source.count_dead_letters().await.map(drop),
+            source.redrive_with(Redrive::new()).await.map(drop),
             publisher.publish(&broker.queue, &messages).await,
         ]
     };
