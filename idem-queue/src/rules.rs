@@ -14,6 +14,7 @@ use crate::history::History;
 const MIN_CONFLICT_DELAY: Duration = Duration::from_millis(100);
 
 const DEFAULT_MAX_FAILURES: u32 = 10;
+const DEFAULT_MAX_AGE: Duration = Duration::from_secs(3600);
 const DEFAULT_MIN_AGE: Duration = Duration::from_secs(15 * 60);
 
 /// Maps the result of a handler with error type `E` to a [`Disposition`].
@@ -60,11 +61,11 @@ const DEFAULT_MIN_AGE: Duration = Duration::from_secs(15 * 60);
 pub struct Rules<E> {
     max_failures: Option<u32>,
     min_age: Option<Duration>,
-    max_age: Duration,
-    pub(crate) backoff: Backoff,
-    permanent: fn(&E) -> bool,
-    transient: fn(&E) -> bool,
-    retry_after: fn(&E) -> Option<Duration>,
+    max_age: Option<Duration>,
+    backoff: Option<Backoff>,
+    permanent: Vec<fn(&E) -> bool>,
+    transient: Vec<fn(&E) -> bool>,
+    retry_after: Vec<fn(&E) -> Option<Duration>>,
 }
 
 /// The classification of one result, before the message's history is considered.
@@ -103,12 +104,33 @@ impl<E> Rules<E> {
         Self {
             max_failures: None,
             min_age: None,
-            max_age: Duration::from_secs(3600),
-            backoff: Backoff::DEFAULT,
-            permanent: |_| false,
-            transient: |_| false,
-            retry_after: |_| None,
+            max_age: None,
+            backoff: None,
+            permanent: Vec::new(),
+            transient: Vec::new(),
+            retry_after: Vec::new(),
         }
+    }
+
+    /// Adds the predicates of `later`, and takes the limits that it has set.
+    pub(crate) fn merge(self, later: Self) -> Self {
+        Self {
+            max_failures: later.max_failures.or(self.max_failures),
+            min_age: later.min_age.or(self.min_age),
+            max_age: later.max_age.or(self.max_age),
+            backoff: later.backoff.or(self.backoff),
+            permanent: [self.permanent, later.permanent].concat(),
+            transient: [self.transient, later.transient].concat(),
+            retry_after: [self.retry_after, later.retry_after].concat(),
+        }
+    }
+
+    pub(crate) fn effective_backoff(&self) -> Backoff {
+        self.backoff.unwrap_or(Backoff::DEFAULT)
+    }
+
+    fn effective_max_age(&self) -> Duration {
+        self.max_age.unwrap_or(DEFAULT_MAX_AGE)
     }
 
     /// Dead-letters a message once it has failed this many times.
@@ -140,7 +162,7 @@ impl<E> Rules<E> {
     /// The default is one hour. Keep it well below the retention, after which a duplicate runs again.
     #[must_use]
     pub fn max_age(mut self, age: Duration) -> Self {
-        self.max_age = age;
+        self.max_age = Some(age);
         self
     }
 
@@ -155,27 +177,27 @@ impl<E> Rules<E> {
     pub fn backoff(mut self, initial: Duration, max: Duration) -> Self {
         let is_valid = [Duration::from_millis(1), initial, max, Backoff::LIMIT].is_sorted();
         assert!(is_valid, "`backoff` requires 1 ms <= initial <= max <= 1 hour");
-        self.backoff = Backoff { initial, max };
+        self.backoff = Some(Backoff { initial, max });
         self
     }
 
     /// Selects the handler errors that are dead-lettered without a retry. It is not called for idem's own errors.
     ///
-    /// A later call replaces the predicate, so select all such errors in one.
+    /// Each call adds to the errors that earlier calls have selected.
     #[must_use]
     pub fn permanent(mut self, predicate: fn(&E) -> bool) -> Self {
-        self.permanent = predicate;
+        self.permanent.push(predicate);
         self
     }
 
     /// Selects the handler errors that indicate an outage, such as a pool timeout. They count as failures only after
     /// [`max_age`](Self::max_age).
     ///
-    /// It takes precedence over [`permanent`](Self::permanent), and is not called for idem's own errors. A later call
-    /// replaces the predicate, so select all such errors in one.
+    /// It takes precedence over [`permanent`](Self::permanent), and is not called for idem's own errors. Each call adds
+    /// to the errors that earlier calls have selected.
     #[must_use]
     pub fn transient(mut self, predicate: fn(&E) -> bool) -> Self {
-        self.transient = predicate;
+        self.transient.push(predicate);
         self
     }
 
@@ -184,7 +206,7 @@ impl<E> Rules<E> {
     /// The message waits for this delay or for its backoff, whichever is longer, but for at most one hour. That also
     /// applies if the error is [`transient`](Self::transient), or if the consumer's retry budget is exhausted. The
     /// error counts as it would without this rule, and the consumer keeps running other messages. `delay` is not called
-    /// for idem's own errors.
+    /// for idem's own errors. If you call this method several times, the longest delay counts.
     ///
     /// On Kafka, the delay holds up the record's partition, and a rebalance may retry the record sooner. On RabbitMQ, a
     /// crash or a lost connection does the same to a retry that
@@ -214,7 +236,7 @@ impl<E> Rules<E> {
     /// ```
     #[must_use]
     pub fn retry_after(mut self, delay: fn(&E) -> Option<Duration>) -> Self {
-        self.retry_after = delay;
+        self.retry_after.push(delay);
         self
     }
 
@@ -251,7 +273,8 @@ impl<E> Rules<E> {
         E: HandlerError<M>,
     {
         let own_error = result.as_ref().err().filter(|error| Error::extract(E::as_error(error)).is_none());
-        own_error.and_then(self.retry_after).unwrap_or_default().min(Backoff::LIMIT)
+        let longest = own_error.and_then(|error| self.retry_after.iter().filter_map(|delay| delay(error)).max());
+        longest.unwrap_or_default().min(Backoff::LIMIT)
     }
 
     pub(crate) fn classify<T, M>(&self, result: &Result<T, E>) -> Verdict
@@ -261,9 +284,10 @@ impl<E> Rules<E> {
         let Err(error) = result else { return Verdict::Success };
         let found = Error::extract(error.as_error());
         let reason = |code| Reason::new(code, with_causes(error.as_error()), found.as_ref());
+        let is_selected = |predicates: &[fn(&E) -> bool]| predicates.iter().any(|predicate| predicate(error));
         match &found {
-            None if (self.transient)(error) => Verdict::Transient(reason(Reason::MAX_FAILURES)),
-            None if (self.permanent)(error) => Verdict::Terminal(reason(Reason::PERMANENT)),
+            None if is_selected(&self.transient) => Verdict::Transient(reason(Reason::MAX_FAILURES)),
+            None if is_selected(&self.permanent) => Verdict::Terminal(reason(Reason::PERMANENT)),
             None => Verdict::Failure(reason(Reason::MAX_FAILURES)),
             Some(error) => match error.kind() {
                 ErrorKind::InFlight => {
@@ -291,13 +315,13 @@ impl<E> Rules<E> {
             Verdict::Conflict(delay, reason) => {
                 let delay = delay.clamp(MIN_CONFLICT_DELAY, Backoff::LIMIT / 2);
                 let delay = delay + jitter(delay / 4);
-                if history.is_older_than(self.max_age) {
+                if history.is_older_than(self.effective_max_age()) {
                     return self.fail(reason, history, delay);
                 }
                 history.count_retry();
                 Disposition::Retry(delay)
             }
-            Verdict::Transient(_) if !history.is_older_than(self.max_age) => {
+            Verdict::Transient(_) if !history.is_older_than(self.effective_max_age()) => {
                 Disposition::Retry(self.next_delay(history))
             }
             Verdict::Transient(reason) | Verdict::Failure(reason) => self.fail(reason, history, Duration::ZERO),
@@ -316,7 +340,7 @@ impl<E> Rules<E> {
     }
 
     pub(crate) fn next_delay(&self, history: &mut History) -> Duration {
-        self.backoff.delay(history.count_retry())
+        self.effective_backoff().delay(history.count_retry())
     }
 }
 
@@ -328,7 +352,12 @@ impl<E> Default for Rules<E> {
 
 impl<E> Clone for Rules<E> {
     fn clone(&self) -> Self {
-        Self { ..*self }
+        Self {
+            permanent: self.permanent.clone(),
+            transient: self.transient.clone(),
+            retry_after: self.retry_after.clone(),
+            ..*self
+        }
     }
 }
 
@@ -337,8 +366,8 @@ impl<E> fmt::Debug for Rules<E> {
         f.debug_struct("Rules")
             .field("max_failures", &self.max_failures)
             .field("min_age", &self.min_age)
-            .field("max_age", &self.max_age)
-            .field("backoff", &self.backoff)
+            .field("max_age", &self.effective_max_age())
+            .field("backoff", &self.effective_backoff())
             .finish_non_exhaustive()
     }
 }

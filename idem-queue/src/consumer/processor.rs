@@ -144,7 +144,9 @@ impl<S: Source, E> Processor<'_, S, E> {
                 // prove that.
                 history.crashes = 0;
                 match self.rules.apply(verdict, history) {
-                    Disposition::Retry(delay) => Disposition::Retry(flow.spend(delay, self.rules.backoff.max)),
+                    Disposition::Retry(delay) => {
+                        Disposition::Retry(flow.spend(delay, self.rules.effective_backoff().max))
+                    }
                     other => other,
                 }
             }

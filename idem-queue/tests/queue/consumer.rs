@@ -3,6 +3,7 @@
 mod crashes;
 mod pauses;
 mod properties;
+mod rules;
 mod shutdowns;
 
 use std::cell::Cell;
@@ -176,7 +177,7 @@ async fn a_short_unclassified_outage_among_successes_dead_letters_nothing() {
     let recovery = Instant::now() + ms(60_000);
     let handler = json(|n: u32| fail_if(n.is_multiple_of(10) && Instant::now() < recovery, AppError::Failed));
     let rules = idem_queue::Rules::new().backoff(ms(10), ms(1000));
-    queue.consumer().rules(rules).run(handler, queue.settled(400)).await.unwrap();
+    Consumer::new(queue.clone()).rules(rules).run(handler, queue.settled(400)).await.unwrap();
     assert!(queue.state().dead.is_empty());
 }
 

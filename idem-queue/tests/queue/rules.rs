@@ -185,3 +185,29 @@ async fn no_delay_is_read_from_idems_own_errors() {
     let result = Err::<(), _>(AppError::Idem(conflict().await));
     assert!(matches!(rules.decide(&result, &mut History::default()), Disposition::Retry(_)));
 }
+
+#[test]
+fn a_second_predicate_adds_to_the_first() {
+    let decide = |rules: &Rules<AppError>, error| rules.decide(&Err::<(), _>(error), &mut History::default());
+    let is_invalid = |error: &AppError| matches!(error, AppError::Invalid);
+    let is_unavailable = |error: &AppError| matches!(error, AppError::Unavailable);
+    let permanent = Rules::new().permanent(is_invalid).permanent(is_unavailable);
+    let transient = Rules::new().max_failures(1).transient(is_invalid).transient(is_unavailable);
+    for error in [|| AppError::Invalid, || AppError::Unavailable] {
+        assert_eq!(reason(decide(&permanent.clone(), error())).code(), "permanent");
+        assert!(matches!(decide(&transient.clone(), error()), Disposition::Retry(_)));
+    }
+    assert!(matches!(decide(&permanent, AppError::Failed), Disposition::Retry(_)));
+    assert_eq!(reason(decide(&transient, AppError::Failed)).code(), "max_failures");
+}
+
+#[test]
+fn the_longest_requested_delay_counts() {
+    let rules = Rules::<AppError>::new()
+        .retry_after(|_| Some(ms(70_000)))
+        .retry_after(|_| Some(ms(90_000)))
+        .retry_after(|_| Some(ms(80_000)))
+        .retry_after(|_| None);
+    let result = Err::<(), _>(AppError::Failed);
+    assert_eq!(rules.decide(&result, &mut History::default()), Disposition::Retry(ms(90_000)));
+}
