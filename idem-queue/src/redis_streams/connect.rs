@@ -3,9 +3,10 @@
 use std::pin::Pin;
 use std::time::Duration;
 
+use futures_util::TryFutureExt;
 use redis::aio::MultiplexedConnection;
 use redis::io::tcp::socket2::TcpKeepalive;
-use redis::{AsyncConnectionConfig, Client, ConnectionInfo, RedisResult};
+use redis::{AsyncConnectionConfig, Client, ConnectionInfo, ErrorKind, RedisError, RedisResult};
 use tokio::time::{sleep, timeout};
 
 /// Well below the idle limits of common NAT gateways and load balancers.
@@ -24,7 +25,9 @@ const HEDGE_INTERVAL: Duration = Duration::from_secs(2);
 /// leads to another server.
 ///
 /// Unless the client already has TCP keepalive, the connections send a probe after 30 idle seconds, so that a NAT
-/// gateway or load balancer does not forget them.
+/// gateway or load balancer does not forget them. They always have `TCP_NODELAY`.
+///
+/// If the server requires a password and the client has none, the function fails with an error that says so.
 ///
 /// # Examples
 ///
@@ -41,13 +44,12 @@ const HEDGE_INTERVAL: Duration = Duration::from_secs(2);
 pub fn redis_connector(
     client: Client,
 ) -> impl Fn() -> Pin<Box<dyn Future<Output = RedisResult<MultiplexedConnection>> + Send>> + Clone + Send + Sync {
-    move || Box::pin(connect(with_keepalive(client.get_connection_info().clone())))
+    move || Box::pin(connect(with_tcp_settings(client.get_connection_info().clone())))
 }
 
 async fn connect(info: ConnectionInfo) -> RedisResult<MultiplexedConnection> {
-    let config = AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
     let client = Client::open(info)?;
-    let open = || client.get_multiplexed_async_connection_with_config(&config);
+    let open = || log_in(&client).map_err(name_missing_password);
     let hedge = async {
         sleep(HEDGE_INTERVAL).await;
         loop {
@@ -63,14 +65,58 @@ async fn connect(info: ConnectionInfo) -> RedisResult<MultiplexedConnection> {
     }
 }
 
-fn with_keepalive(info: ConnectionInfo) -> ConnectionInfo {
-    if info.tcp_settings().keepalive().is_some() {
-        return info;
+async fn log_in(client: &Client) -> RedisResult<MultiplexedConnection> {
+    let config = AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
+    let mut connection = client.get_multiplexed_async_connection_with_config(&config).await?;
+    // Without a password, redis-rs may send nothing whose refusal it would report. Any other error is ignored, because
+    // the user needs no permission for `PING`.
+    if client.get_connection_info().redis_settings().password().is_none()
+        && let Err(error) = redis::cmd("PING").exec_async(&mut connection).await
+        && needs_login(&error)
+    {
+        return Err(error);
     }
-    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE);
-    // Without an interval, Linux waits 75 seconds after the first probe. Some other systems cannot set one.
-    #[cfg(any(target_os = "linux", target_os = "macos", windows))]
-    let keepalive = keepalive.with_interval(KEEPALIVE);
-    let settings = info.tcp_settings().clone().set_keepalive(keepalive);
+    Ok(connection)
+}
+
+fn needs_login(error: &RedisError) -> bool {
+    // redis-rs keeps only the text of a refused `SELECT`.
+    error.code() == Some("NOAUTH") || error.detail().is_some_and(|text| text.starts_with("Authentication required"))
+}
+
+fn name_missing_password(error: RedisError) -> RedisError {
+    if needs_login(&error) {
+        (ErrorKind::AuthenticationFailed, "Redis requires a password, but the client's URL has none").into()
+    } else {
+        error
+    }
+}
+
+fn with_tcp_settings(info: ConnectionInfo) -> ConnectionInfo {
+    let mut settings = info.tcp_settings().clone().set_nodelay(true);
+    if settings.keepalive().is_none() {
+        let keepalive = TcpKeepalive::new().with_time(KEEPALIVE);
+        // Without an interval, Linux waits 75 seconds after the first probe. Some other systems cannot set one.
+        #[cfg(any(target_os = "linux", target_os = "macos", windows))]
+        let keepalive = keepalive.with_interval(KEEPALIVE);
+        settings = settings.set_keepalive(keepalive);
+    }
     info.set_tcp_settings(settings)
+}
+
+#[cfg(test)]
+mod tests {
+    use redis::IntoConnectionInfo;
+    use redis::io::tcp::TcpSettings;
+
+    use super::*;
+
+    #[test]
+    fn every_connection_has_keepalive_and_nodelay() {
+        for settings in [TcpSettings::default(), TcpSettings::default().set_keepalive(TcpKeepalive::new())] {
+            let info =
+                with_tcp_settings("redis://127.0.0.1".into_connection_info().unwrap().set_tcp_settings(settings));
+            assert!(info.tcp_settings().nodelay() && info.tcp_settings().keepalive().is_some());
+        }
+    }
 }

@@ -9,8 +9,15 @@ local is_redriven, known = ARGV[5] == '1', ARGV[6]
 -- The two streams can have an id in common.
 local prefix = is_redriven and 'redriven:' or ''
 
+-- A consumer without idem does not extend its entries, so it may still be running one that has been idle for this long.
+local FOREIGN_IDLE = 3600000
+
 local time = redis.call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
+
+local function is_idem(name)
+  return name:find('^idem%-%x+$') ~= nil
+end
 
 -- XCLAIM would otherwise take an entry back from its new owner.
 local function owns(id)
@@ -107,10 +114,46 @@ function actions.retry(id, delay, history)
   end
 end
 
+-- Like `overdue`, but scans each of idem's consumers separately. Paging past the entries that the other consumers are
+-- still running would keep Redis busy for an hour.
+local function overdue_by_consumer(cursor, count)
+  local found = {}
+  for _, item in ipairs(redis.call('XPENDING', stream, group, 'IDLE', FOREIGN_IDLE, cursor, '+', count)) do
+    if not is_idem(item[2]) then
+      found[#found + 1] = item
+    end
+  end
+  for _, info in ipairs(redis.call('XINFO', 'CONSUMERS', stream, group)) do
+    local name, pending = info[2], info[4]
+    if pending > 0 and is_idem(name) then
+      for _, item in ipairs(redis.call('XPENDING', stream, group, 'IDLE', visibility, cursor, '+', count, name)) do
+        found[#found + 1] = item
+      end
+    end
+  end
+  table.sort(found, function(first, second) return is_later(second[1], first[1]) end)
+  for index = #found, tonumber(count) + 1, -1 do
+    found[index] = nil
+  end
+  return found
+end
+
+-- Returns the first `count` pending entries from `cursor` that have been idle for long enough to be taken over.
+local function overdue(cursor, count)
+  local pending = redis.call('XPENDING', stream, group, 'IDLE', visibility, cursor, '+', count)
+  for _, item in ipairs(pending) do
+    local owner, idle = item[2], item[3]
+    if idle < FOREIGN_IDLE and not is_idem(owner) then
+      return overdue_by_consumer(cursor, count)
+    end
+  end
+  return pending
+end
+
 -- Returns the next cursor, the claimed entries, the number of pending entries that were trimmed, and whether the group
 -- has redriven messages. Unless `trusts_idle_times` is 1, it claims only retries and newly redriven entries.
 function actions.claim(cursor, count, trusts_idle_times)
-  local pending = redis.call('XPENDING', stream, group, 'IDLE', visibility, cursor, '+', count)
+  local pending = overdue(cursor, count)
   local claimed, trimmed = {}, 0
   for _, item in ipairs(pending) do
     local id, owner, deliveries = item[1], item[2], item[4]
@@ -140,7 +183,7 @@ end
 function actions.leave()
   for _, info in ipairs(redis.call('XINFO', 'CONSUMERS', stream, group)) do
     local name, pending, idle = info[2], info[4], info[6]
-    if pending == 0 and (name == consumer or (name:find('^idem%-') and idle > visibility)) then
+    if pending == 0 and (name == consumer or (is_idem(name) and idle > visibility)) then
       -- Redis 6.2 rejects this when memory is full. The next consumer to leave cleans up instead.
       redis.pcall('XGROUP', 'DELCONSUMER', stream, group, name)
     end

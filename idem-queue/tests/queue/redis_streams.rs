@@ -2,8 +2,11 @@
 
 #[cfg(unix)]
 mod clones;
+mod closed;
 mod connected;
+mod connector;
 mod deliveries;
+mod foreign;
 mod groups;
 pub(crate) mod outages;
 mod stale;
@@ -77,7 +80,8 @@ impl Broker for Streams {
     }
 
     async fn backlog(&self) -> usize {
-        self.query::<()>("XREADGROUP GROUP g audit STREAMS q >").await;
+        // Under this name, the entries that it reads are taken over after the visibility timeout.
+        self.query::<()>("XREADGROUP GROUP g idem-0 STREAMS q >").await;
         // A leaked history counts too.
         let fields: Vec<String> = self.query("HKEYS q:g:retries").await;
         self.owners().await.len().max(fields.iter().filter(|field| *field != "newest").count())

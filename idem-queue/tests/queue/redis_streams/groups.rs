@@ -144,10 +144,7 @@ async fn downtime_does_not_make_a_live_consumer_look_crashed() {
     }
     first_back.ack(&new).await.unwrap();
     proxy.refuse(false);
-    // The first request finds the old connection closed.
-    for _ in 0..2 {
-        slow.close().await.unwrap();
-    }
+    slow.close().await.unwrap();
     assert_eq!(next(&first_back).await.message.payload, "abandoned");
 }
 
