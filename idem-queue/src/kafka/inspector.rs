@@ -9,13 +9,9 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::metadata::MetadataTopic;
 use rdkafka::{ClientConfig, ClientContext, Offset, TopicPartitionList};
-use tokio::runtime::Handle;
-use tokio::time::sleep;
 
-use super::client::{OpenHandle, run_on_thread};
 use super::context::Context;
 use super::errors::{is_access_error, is_fatal};
-use super::route::Route;
 use super::settings;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -24,9 +20,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// late.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Kept short, because a source cannot close while it is checking its dead-letter topic.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
-const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(super) struct Inspector<C: ClientContext + 'static> {
     pub(super) client: BaseConsumer<Context<C>>,
@@ -56,6 +49,11 @@ impl<C: ClientContext + 'static> Inspector<C> {
         // Serve the OAuth callback, without which the client cannot connect.
         inspector.serve_events()?;
         Ok(inspector)
+    }
+
+    /// Sets how long each request is repeated.
+    pub(super) fn with_timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
     }
 
     pub(super) fn for_group(&self, group: &str) -> KafkaResult<Self> {
@@ -132,55 +130,10 @@ impl<C: ClientContext + 'static> Inspector<C> {
 }
 
 /// Returns whether the broker has replied that a topic or group is missing or forbidden.
-fn is_refusal(error: &KafkaError) -> bool {
+pub(super) fn is_refusal(error: &KafkaError) -> bool {
     use RDKafkaErrorCode as Code;
     matches!(
         error.rdkafka_error_code(),
         Some(Code::TopicAuthorizationFailed | Code::GroupAuthorizationFailed | Code::UnknownTopicOrPartition)
     )
-}
-
-/// Warns about a dead-letter topic that is missing, forbidden or compacted, as soon as the cluster replies.
-pub(super) async fn check_dead_topic<C: ClientContext + 'static>(
-    config: ClientConfig,
-    context: Arc<C>,
-    route: Route,
-    open: OpenHandle,
-) {
-    let Route { topic: queue, dead_topic: topic, .. } = &route;
-    loop {
-        let config = config.clone();
-        let context = Arc::clone(&context);
-        let topic_name = topic.clone();
-        let runtime = Handle::current();
-        let open = open.clone();
-        let check = run_on_thread(move || {
-            // `open` is declared first, so that it is dropped after the clients.
-            let mut open = open;
-            let inspector = Inspector { timeout: CHECK_TIMEOUT, ..Inspector::new(&config, &context, None)? };
-            inspector.partitions(&topic_name)?;
-            Ok(runtime.block_on(async {
-                tokio::select! {
-                    biased;
-                    _ = open.changed() => None,
-                    is_compacted = inspector.is_compacted(&topic_name) => is_compacted,
-                }
-            }))
-        });
-        match check.await {
-            Ok(Ok(Some(true))) => {
-                return tracing::warn!(queue, topic, "the dead-letter topic is compacted, which deletes dead letters");
-            }
-            Ok(Err(error)) if is_refusal(&error) => {
-                return tracing::warn!(
-                    queue,
-                    topic,
-                    %error,
-                    "cannot use the dead-letter topic; until it is created or allowed, a dead letter blocks its partition"
-                );
-            }
-            Ok(Err(_)) => sleep(CHECK_INTERVAL).await,
-            Ok(Ok(_)) | Err(_) => return,
-        }
-    }
 }

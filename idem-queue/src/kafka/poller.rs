@@ -93,6 +93,10 @@ impl<C: ClientContext + 'static> Poller<C> {
         self.client.borrow().upgrade()
     }
 
+    pub(super) fn open_handle(&self) -> OpenHandle {
+        self.stop.subscribe()
+    }
+
     pub(super) fn has_stopped(&self) -> bool {
         self.task.is_finished()
     }

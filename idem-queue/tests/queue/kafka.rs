@@ -7,6 +7,7 @@ pub(crate) mod apache;
 mod backlogs;
 mod blockage;
 mod codecs;
+mod compaction;
 mod faults;
 mod fencing;
 mod incidents;
@@ -87,7 +88,8 @@ impl Broker for Mock {
     }
 
     async fn redrive_with(&self, redrive: Redrive) -> RedriveReport {
-        Kafka::new(&self.config, "q").unwrap().redrive_with(redrive).await.unwrap()
+        // The mock does not reveal the settings of a topic.
+        Kafka::new(&self.config, "q").unwrap().redrive_with(redrive.assume_not_compacted(true)).await.unwrap()
     }
 
     async fn backlog(&self) -> usize {

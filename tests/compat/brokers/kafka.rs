@@ -140,7 +140,7 @@ async fn redrive_markers_and_dead_letter_times_of_0060c40_are_read_and_written()
     }
 
     let source = Kafka::new(&config, "q").unwrap();
-    let report = source.redrive_with(Redrive::new()).await.unwrap();
+    let report = source.redrive_with(Redrive::new().assume_not_compacted(true)).await.unwrap();
     assert_eq!(report.selected, [("unparsable", 1)].into());
     assert_eq!((report.too_old, report.skipped), ([("permanent", 1)].into(), [("mismatch", 1)].into()));
 

@@ -83,7 +83,9 @@ pub(super) async fn run(args: &Args, session: &Session<'_>, out: &mut Output) ->
     if let Some(topic) = &args.redrive_topic {
         source = source.redrive_topic(topic);
     }
-    let run = async |redrive| source.redrive_with(redrive).await;
+    let run = async |redrive: idem::queue::Redrive| {
+        source.redrive_with(redrive.assume_not_compacted(args.ignore_warnings)).await
+    };
     // A dry run finds the mistakes that would not fail a real one.
     let preview = session.watch(false, run, out).await.map_err(|error| last_error.explain(error))?;
     if !args.options.yes {

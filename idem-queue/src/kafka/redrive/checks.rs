@@ -55,7 +55,7 @@ pub(super) fn destinations<C: ClientContext + 'static>(
             inspector.partitions(&topic).map_err(|error| format!("topic {topic:?}: {error}")).and_then(|count| {
                 let is_compacted =
                     if copies.have_keys { runtime.block_on(inspector.is_compacted(&topic)) } else { Some(false) };
-                selection.report.warnings.extend(compaction(&topic, is_compacted, &copies)?);
+                refuse_compaction(&topic, is_compacted, &copies, selection.assumes_not_compacted())?;
                 Ok(count)
             });
         match checked {
@@ -67,19 +67,28 @@ pub(super) fn destinations<C: ClientContext + 'static>(
     Ok(partition_counts)
 }
 
-/// Returns an error or a warning if `topic` is or may be compacted. On a compacted topic, a copy replaces the newer
-/// records of its key for every reader.
-fn compaction(topic: &str, is_compacted: Option<bool>, copies: &Copies) -> Result<Option<String>, String> {
+/// Fails if `topic` is or may be compacted. On a compacted topic, a copy replaces the newer records of its key for
+/// every reader.
+fn refuse_compaction(
+    topic: &str,
+    is_compacted: Option<bool>,
+    copies: &Copies,
+    assumes_not_compacted: bool,
+) -> Result<(), String> {
     let unknown =
         || format!("cannot check that the topic {topic:?} is not compacted, which needs DescribeConfigs on it");
     match is_compacted {
-        Some(false) => Ok(None),
+        Some(false) => Ok(()),
         Some(true) => Err(format!("the topic {topic:?} is compacted, so copies would replace newer records; {REMEDY}")),
         None if copies.have_tombstones => {
             Err(format!("{}, and a selected tombstone would delete its key; grant that, or {REMEDY}", unknown()))
         }
-        // Warn instead of failing, because earlier releases could redrive without the `DescribeConfigs` permission.
-        None => Ok(Some(format!("{}; if it is, copies replace newer records", unknown()))),
+        None if assumes_not_compacted => Ok(()),
+        None => Err(format!(
+            "{}; if it is, copies would replace newer records, so grant that, or check the topic yourself and set \
+             `Redrive::assume_not_compacted` (`--ignore-warnings` in the CLI)",
+            unknown()
+        )),
     }
 }
 

@@ -131,26 +131,21 @@ async fn a_deleted_topic_is_logged_and_awaited() {
 }
 
 #[tokio::test]
-async fn a_dead_letter_topic_that_is_missing_forbidden_or_compacted_is_named_at_startup() {
+async fn a_dead_letter_topic_that_is_missing_or_forbidden_is_named_at_startup() {
     let log = Log::capture();
     let missing = Apache::without_topics(EAGER);
-    let compacted = Apache::without_topics(CONSUMER);
-    for broker in [&missing, &compacted] {
-        SERVER.create_topic(&broker.topic, 1, &[]).unwrap();
-    }
-    SERVER.create_topic(&compacted.dead_topic(), 1, &[("cleanup.policy", "compact")]).unwrap();
+    SERVER.create_topic(&missing.topic, 1, &[]).unwrap();
     let forbidden = Apache::with(EAGER);
     forbidden.publish(&ordered(["a"])).await;
     SERVER.allow(&[Permission::Read(&forbidden.topic), Permission::Group(&forbidden.topic)]).unwrap();
     let forbidden = log_in(forbidden, &SERVER, "secret");
     let mut sources = Vec::new();
-    for (broker, problem) in [(&missing, "UnknownTopic"), (&compacted, "compacted"), (&forbidden, "TopicAuthorization")]
-    {
+    for (broker, problem) in [(&missing, "UnknownTopic"), (&forbidden, "TopicAuthorization")] {
         sources.push(started(broker.member()).await);
         until(async || log.text().lines().any(|line| line.contains(&broker.dead_topic()) && line.contains(problem)))
             .await;
     }
-    let error = sources[2].dead_letter(&next(&sources[2]).await, &Reason::unparsable("")).await.unwrap_err();
+    let error = sources[1].dead_letter(&next(&sources[1]).await, &Reason::unparsable("")).await.unwrap_err();
     assert!(error.to_string().contains(&forbidden.dead_topic()), "{error}");
     // This would fail if the check had created the topic.
     SERVER.create_topic(&missing.dead_topic(), 1, &[]).unwrap();
@@ -182,7 +177,8 @@ async fn a_redrive_names_each_missing_permission_and_needs_only_the_documented_o
             (Permission::Write(&dead), &dead, 4),
         ];
         let (missing, name, copies) = documented.remove(case);
-        let granted: Vec<_> = documented.iter().map(|(permission, ..)| *permission).collect();
+        let mut granted: Vec<_> = documented.iter().map(|(permission, ..)| *permission).collect();
+        granted.push(Permission::DescribeConfigs(topic));
         SERVER.allow(&granted).unwrap();
         let user = log_in(Apache::named("", topic, EAGER), &SERVER, "secret");
 

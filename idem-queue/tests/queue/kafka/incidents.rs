@@ -61,7 +61,8 @@ async fn a_redrive_to_a_compacted_topic_is_refused_until_there_is_a_redrive_topi
         [Permission::Read(&dead), Permission::Write(&dead), Permission::Group(&group), Permission::Write(topic)];
     SERVER.allow(&permissions).unwrap();
     let limited = log_in(Apache::named("", topic, EAGER), &SERVER, "secret");
-    let error = member(&limited.config).redrive_with(Redrive::new()).await.unwrap_err().to_string();
+    let error =
+        member(&limited.config).redrive_with(Redrive::new().assume_not_compacted(true)).await.unwrap_err().to_string();
     assert!(error.contains("DescribeConfigs") && error.contains("tombstone"), "{error}");
 
     let redriven = member(&broker.config).redrive_topic(&own).redrive_with(Redrive::new()).await;

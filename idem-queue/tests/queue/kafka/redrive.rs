@@ -16,7 +16,7 @@ async fn send(broker: &Mock, topic: &str, payload: &'static str) {
 }
 
 async fn redrive(source: &Kafka) -> usize {
-    source.redrive_with(everything()).await.unwrap().total_selected()
+    source.redrive_with(everything().assume_not_compacted(true)).await.unwrap().total_selected()
 }
 
 async fn reject(source: &Kafka) {
