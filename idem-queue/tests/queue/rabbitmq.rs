@@ -1,5 +1,6 @@
 //! The RabbitMQ adapter on a real node.
 
+mod bindings;
 mod channels;
 mod crashes;
 mod faults;

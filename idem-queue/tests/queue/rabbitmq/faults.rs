@@ -221,40 +221,6 @@ async fn a_shutdown_while_subscribing_leaves_no_connection_behind() {
     until(async || proxy.connections().open == 0).await;
 }
 
-#[tokio::test]
-async fn a_deleted_queue_stops_a_source_that_reconnects_but_a_broker_without_data_does_not() {
-    let broker = Rabbit::start().await;
-    let proxy = Proxy::start(SERVER.port()).unwrap();
-    let url = format!("amqp://127.0.0.1:{}/%2f", proxy.port());
-    // Whether the source is connected, and the queues that disappear.
-    for (is_connected, suffixes) in [(true, &[".dead", ""][..]), (false, &[""]), (false, &["", ".dead"])] {
-        let source = started(RabbitMq::connect(dial(&url), &broker.queue).await.unwrap()).await;
-        broker.publish(&numbers(1)).await;
-        source.ack(&next(&source).await).await.unwrap();
-        if !is_connected {
-            proxy.refuse(true);
-            proxy.cut();
-        }
-        for suffix in suffixes {
-            broker.delete(suffix).await;
-        }
-        proxy.refuse(false);
-        let publisher = broker.publisher().await;
-        let mut outcome = Ok(());
-        until(async || {
-            outcome = source.receive(1).await.map(drop);
-            outcome.is_err() || publisher.publish(&broker.queue, &numbers(1)).await.is_ok()
-        })
-        .await;
-        if is_connected || suffixes.len() == 1 {
-            let error = outcome.unwrap_err().to_string();
-            assert!(error.contains("was deleted") && error.contains(&broker.queue), "{error}");
-        } else {
-            next(&source).await;
-        }
-    }
-}
-
 /// If the probe is polled late, lapin notices the refusal before the next request, which then fails differently.
 #[tokio::test]
 async fn the_probe_at_startup_counts_as_no_unroutable_message_and_always_notices_a_refusal() {

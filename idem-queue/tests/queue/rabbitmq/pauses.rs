@@ -108,12 +108,19 @@ async fn a_suspect_does_not_let_a_queue_expire() {
 }
 
 #[tokio::test]
-async fn a_user_who_may_not_declare_queues_can_pause() {
+async fn a_user_who_may_not_declare_queues_stays_subscribed_to_any_classic_queue() {
     SERVER.control(&["add_user", "worker", "secret"]).unwrap();
     SERVER.control(&["set_permissions", "worker", "^$", ".*", ".*"]).unwrap();
     let broker = Classic::start().await.0;
-    let source = RabbitMq::connect(dial(&SERVER.url().replace("//", "//worker:secret@")), &broker.queue).await;
-    assert_eq!(subscribers_during_a_suspect(&broker, source.unwrap(), 4).await, 0);
+    let url = SERVER.url().replace("//", "//worker:secret@");
+    let channel = broker.connection.create_channel().await.unwrap();
+    for auto_delete in [true, false] {
+        broker.delete("").await;
+        let options = QueueDeclareOptions { auto_delete, ..super::durable() };
+        channel.queue_declare(broker.queue.clone().into(), options, FieldTable::default()).await.unwrap();
+        let source = RabbitMq::connect(dial(&url), &broker.queue).await.unwrap();
+        assert_eq!(subscribers_during_a_suspect(&broker, source, 4).await, 1);
+    }
 }
 
 #[tokio::test]
