@@ -69,12 +69,6 @@ impl DelayQueue {
         Ok(())
     }
 
-    /// Returns whether the broker refused the last attempt to subscribe.
-    pub(super) async fn is_refused(&self) -> bool {
-        let subscription = self.subscription.lock().await;
-        !subscription.declaring.is_empty() || !subscription.subscribing.is_empty()
-    }
-
     /// Unsubscribes, and waits until the broker has requeued the message that this subscription held.
     pub(super) async fn unsubscribe(&self) {
         let mut subscription = self.subscription.lock().await;

@@ -1,4 +1,4 @@
-//! Backs off a request for which the user lacks a permission, because each refusal costs a [channel ID](super::session).
+//! Backs off a request for which the user lacks a permission, because the broker and lapin log each refusal.
 
 use tokio::time::Instant;
 
@@ -14,10 +14,6 @@ pub(super) struct Refusals {
 }
 
 impl Refusals {
-    pub(super) fn is_empty(&self) -> bool {
-        self.count == 0
-    }
-
     /// Sends `request`, or returns its last refusal during the backoff.
     pub(super) async fn send<T>(&mut self, request: impl Future<Output = lapin::Result<T>>) -> lapin::Result<T> {
         if let Some((refusal, retry_at)) = &self.last

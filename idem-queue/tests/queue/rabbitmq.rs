@@ -77,7 +77,7 @@ impl Rabbit {
     pub(crate) async fn declare_classic(&self, suffix: &str, arguments: FieldTable) {
         let channel = self.connection.create_channel().await.unwrap();
         let name = format!("{}{suffix}", self.queue);
-        channel.queue_declare(name.into(), durable(), arguments).await.unwrap();
+        channel.queue_declare(name.into(), QueueDeclareOptions::durable(), arguments).await.unwrap();
     }
 
     /// Replaces the work queue with a quorum queue that has one more setting.
@@ -90,18 +90,13 @@ impl Rabbit {
         arguments.insert("x-dead-letter-routing-key".into(), AMQPValue::LongString(dead.into()));
         arguments.insert(name.into(), value);
         let channel = self.connection.create_channel().await.unwrap();
-        channel.queue_declare(self.queue.clone().into(), durable(), arguments).await.unwrap();
+        channel.queue_declare(self.queue.clone().into(), QueueDeclareOptions::durable(), arguments).await.unwrap();
     }
 
     pub(crate) async fn delete(&self, suffix: &str) {
         let channel = self.connection.create_channel().await.unwrap();
         channel.queue_delete(format!("{}{suffix}", self.queue).into(), QueueDeleteOptions::default()).await.unwrap();
     }
-}
-
-/// The lowest version of lapin lacks `QueueDeclareOptions::durable`.
-fn durable() -> QueueDeclareOptions {
-    QueueDeclareOptions { durable: true, ..QueueDeclareOptions::default() }
 }
 
 pub(crate) fn dial(url: &str) -> impl Fn() -> BoxFuture<'static, lapin::Result<Connection>> + use<> {

@@ -1,5 +1,6 @@
-//! Refusals, each of which costs its connection a channel ID.
+//! Refusals, each of which closes a channel.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -23,16 +24,18 @@ async fn skip(seconds: u64) {
 }
 
 #[tokio::test]
-async fn refused_messages_fail_no_others_when_their_connection_is_replaced() {
+async fn refused_messages_fail_no_others_and_use_up_no_channels() {
     let broker = Rabbit::start().await;
     let proxy = Proxy::start(SERVER.port()).unwrap();
     let publisher = RabbitMqPublisher::connect(dial(&url(&proxy, "guest:guest", 24)), "").await.unwrap();
     let forged = [Message::new("").with_header("idem-amqp-user-id", "another user")];
-    let is_done = || proxy.connections().accepted > 4;
+    let refused = Cell::new(0);
+    let is_done = || refused.get() == 100;
     let refusing = async {
         while !is_done() {
             let error = publisher.publish(&broker.queue, &forged).await.unwrap_err().to_string();
-            assert!(error.contains("user_id") && !error.contains("run out"), "{error}");
+            assert!(error.contains("user_id"), "{error}");
+            refused.update(|count| count + 1);
         }
     };
     let mut confirmed = 0;
@@ -44,7 +47,7 @@ async fn refused_messages_fail_no_others_when_their_connection_is_replaced() {
     };
     tokio::join!(refusing, publishing);
     assert_eq!(broker.ready("").await, confirmed);
-    until(async || proxy.connections().open == 1).await;
+    assert_eq!(proxy.connections().accepted, 1);
 }
 
 #[tokio::test]
@@ -69,7 +72,7 @@ async fn an_old_refusal_does_not_fail_a_later_request() {
 }
 
 #[tokio::test]
-async fn a_subscription_outlives_the_channels_of_its_connection() {
+async fn a_subscription_outlives_more_refusals_than_its_connection_has_channels() {
     let broker = Rabbit::start().await;
     let proxy = Proxy::start(SERVER.port()).unwrap();
     let source = RabbitMq::connect(dial(&url(&proxy, "guest:guest", 40)), &broker.queue).await.unwrap();
@@ -107,18 +110,14 @@ async fn a_user_who_cannot_read_the_delay_queues_or_declare_any_uses_up_no_conne
         source.retry(&delivery, ms(1)).await.unwrap();
     };
     for _ in 0..150 {
-        fail().await;
-    }
-    assert_eq!(proxy.connections().accepted, 2, "the refused requests back off");
-    for _ in 0..150 {
+        // The refused requests back off for up to five seconds.
         skip(5).await;
         fail().await;
     }
     broker.open("").await;
     source.dead_letter(&held, &Reason::unparsable("")).await.unwrap();
     assert_eq!(source.count_dead_letters().await.unwrap(), 1);
-    // The subscription's connection still has channels, or that request would have needed a third.
-    until(async || proxy.connections().open == 2).await;
+    assert_eq!(proxy.connections().accepted, 2);
 }
 
 #[tokio::test]

@@ -3,8 +3,9 @@
 use std::cell::Cell;
 use std::future::pending;
 
+use futures_util::StreamExt;
 use idem_queue::{RabbitMq, Source, json};
-use lapin::options::QueueDeclareOptions;
+use lapin::options::{BasicConsumeOptions, QueueDeclareOptions};
 use lapin::types::{AMQPValue, FieldTable};
 use test_support::Proxy;
 use tokio::sync::Notify;
@@ -103,7 +104,7 @@ async fn a_suspect_does_not_let_a_queue_expire() {
     arguments.insert("x-expires".into(), AMQPValue::LongInt(600_000));
     arguments.insert("x-max-length".into(), AMQPValue::LongInt(1_000));
     let channel = broker.connection.create_channel().await.unwrap();
-    channel.queue_declare(broker.queue.clone().into(), super::durable(), arguments).await.unwrap();
+    channel.queue_declare(broker.queue.clone().into(), QueueDeclareOptions::durable(), arguments).await.unwrap();
     assert_eq!(subscribers_during_a_suspect(&broker, connect(&broker).await, 4).await, 1);
 }
 
@@ -116,7 +117,7 @@ async fn a_user_who_may_not_declare_queues_stays_subscribed_to_any_classic_queue
     let channel = broker.connection.create_channel().await.unwrap();
     for auto_delete in [true, false] {
         broker.delete("").await;
-        let options = QueueDeclareOptions { auto_delete, ..super::durable() };
+        let options = QueueDeclareOptions { auto_delete, ..QueueDeclareOptions::durable() };
         channel.queue_declare(broker.queue.clone().into(), options, FieldTable::default()).await.unwrap();
         let source = RabbitMq::connect(dial(&url), &broker.queue).await.unwrap();
         assert_eq!(subscribers_during_a_suspect(&broker, source, 4).await, 1);
@@ -147,14 +148,16 @@ async fn the_single_active_consumer_of_a_quorum_queue_keeps_its_turn() {
     let active = started(connect(&broker).await).await;
     broker.publish(&numbers(1)).await;
     let _suspect = next(&active).await;
-    let standby = started(connect(&broker).await).await;
-    until(async || broker.subscribers().await == 2).await;
+    let channel = broker.connection.create_channel().await.unwrap();
+    let options = BasicConsumeOptions::default();
+    let standby = channel.basic_consume(broker.queue.clone().into(), "".into(), options, FieldTable::default());
+    let mut standby = standby.await.unwrap();
 
     active.pause().await.unwrap();
     broker.publish(&numbers(1)).await;
     tokio::select! {
         _ = next(&active) => {}
-        _ = next(&standby) => panic!("the next consumer has taken over"),
+        _ = standby.next() => panic!("the next consumer has taken over"),
     }
 }
 

@@ -23,7 +23,7 @@ async fn recovering(url: String) -> lapin::Result<Connection> {
 
 /// Books 50 messages, and resets the connection just before the tenth ack.
 ///
-/// On a single-threaded runtime, lapin writes that ack before it notices the reset, and then never recovers.
+/// On a single-threaded runtime, lapin writes that ack before it notices the reset.
 async fn consume_across_a_reset(source: RabbitMq, proxy: &Proxy) -> Result<(), QueueError> {
     let ledger = &Ledger::new();
     let handler = json(|n| async move {
