@@ -44,6 +44,7 @@ pub(crate) const SCHEME: u8 = b'1';
 /// | `Some(x)` | the same as `x`, but `Some(None)` is not `None` |
 /// | `()`, unit structs, a `null` of `serde_json::Value` | present: neither `None` nor absent |
 /// | sequences, tuples, arrays | interchangeable; order and `None` elements are significant |
+/// | a `HashSet` of std or hashbrown, with its default hasher or a `RandomState` | elements in any order |
 /// | newtype structs | the same as the inner value |
 /// | unit variants of enums | the same as their name as a string |
 /// | other variants | name and content; never the same as a map with one entry |
@@ -59,7 +60,8 @@ pub(crate) const SCHEME: u8 = b'1';
 /// "set to null" as `None`, which counts as an absent field, so **both have the same fingerprint**. Fingerprint
 /// `serde_json::json!(patch)` instead.
 ///
-/// A `HashSet` serializes in random order, which causes false mismatches. **Use a `BTreeSet`.** Maps are not affected.
+/// Any other set is compared in the order in which it serializes. So is a `HashSet` that a function converts first, such
+/// as `json!` or a `serialize_with` helper. If that order can differ between retries, use a `BTreeSet`.
 ///
 /// Fields with `#[serde(skip)]` are ignored, except in a derived key, which needs `#[idem(skip)]`. Renaming a field or
 /// a variant changes the fingerprint. So can a Cargo feature that any crate enables, such as `time/serde-human-readable`

@@ -10,7 +10,7 @@
 //! | `.` float | the eight bytes of an `f64`, big-endian |
 //! | `"` text, `#` bytes, `$` JSON text | a length, that many bytes |
 //! | `<` variant | a length, that many bytes of name, the content as a value |
-//! | `[` sequence | values, then `]` |
+//! | `[` sequence | values, then `]`. Those of a randomly ordered set are sorted by their bytes |
 //! | `{` map | keys and values, entries sorted by the bytes of their keys, then `]` |
 //! | `(` group: the non-key fields of a nested key | its index among its sibling groups, as an integer; values, then `]` |
 //!

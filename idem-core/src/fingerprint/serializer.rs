@@ -1,5 +1,6 @@
 //! Maps serde's data model to the canonical form.
 
+use std::any::type_name;
 use std::fmt;
 
 use serde::ser::{
@@ -115,6 +116,25 @@ impl<'a> Serializer for &'a mut Canon {
         Ok(Items(self))
     }
 
+    fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Written {
+        self.open_sequence();
+        if has_random_order::<I>() {
+            let first = self.entries.len();
+            for item in items {
+                let start = self.bytes.len();
+                self.part(&item)?;
+                let end = self.bytes.len();
+                self.entries.push(Entry { start, key_end: end, end });
+            }
+            self.sort_entries(first);
+            self.entries.truncate(first);
+        } else {
+            items.into_iter().try_for_each(|item| self.part(&item))?;
+        }
+        self.close();
+        Ok(())
+    }
+
     fn serialize_tuple(self, _: usize) -> Result<Items<'a>, Refused> {
         self.serialize_seq(None)
     }
@@ -143,6 +163,23 @@ impl<'a> Serializer for &'a mut Canon {
         self.sized(VARIANT, variant.as_bytes());
         Ok(Fields::Entries(Entries::open(self)))
     }
+}
+
+/// Returns whether `I` is a reference to a `HashSet` with a randomly seeded hasher. Serde presents a set as a sequence,
+/// so only the name of its type tells them apart.
+///
+/// A set with another hasher, such as an `FxHashSet`, can have a stable order, which stored fingerprints depend on.
+fn has_random_order<I: IntoIterator>() -> bool {
+    let name = type_name::<I>();
+    // The compiler decides this for each type, so other sequences pay nothing.
+    if !name.starts_with("&std::") && !name.starts_with("&hashbrown::") {
+        return false;
+    }
+    let element = type_name::<I::Item>().strip_prefix('&').unwrap_or_default();
+    let parameters = name.split_once('<').filter(|(path, _)| path.ends_with("::HashSet")).map(|(_, rest)| rest);
+    // The name leaves out a default hasher. std, ahash and foldhash all call their seeded ones `RandomState`.
+    let hasher = parameters.and_then(|parameters| parameters.strip_prefix(element));
+    hasher.is_some_and(|hasher| hasher == ">" || hasher.contains("::RandomState"))
 }
 
 /// A sequence being written.

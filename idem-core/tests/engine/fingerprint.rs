@@ -1,5 +1,7 @@
 //! Which values have the same fingerprint, following the table in the docs of `Fingerprint`.
 
+mod sets;
+
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
