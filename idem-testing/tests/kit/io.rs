@@ -72,7 +72,14 @@ fn finds_bugs_in_a_handler_that_uses_a_socket() {
         result => result,
     };
     assert_fails(with_provider().explore(acknowledges, check), "the first retry arrived at once");
-    with_provider().explore(async |provider| charge(provider, 1, true).await, check).unwrap();
+}
+
+/// Without a proxy, the request gets no errors, so a handler that charges again after a lost reply would pass.
+#[test]
+fn refuses_a_call_whose_only_points_are_waits_for_io() {
+    let check = async |provider: &Provider, ()| assert_eq!(provider.charges(), 1);
+    let bypasses = with_provider().explore(async |provider| charge(provider, 1, true).await, check);
+    assert_fails(bypasses, "reaches its servers through `proxy`");
 }
 
 #[test]
