@@ -1,14 +1,15 @@
 //! Encodes results for the store, and decodes them for replay.
 //!
 //! A duplicate should receive the same value as the first call. Encoding therefore rejects values that the format
-//! cannot represent (see [`EncodeError`]), and `Codec::round_trip` decodes the payload once before it is stored.
-//! [`Difference`] then compares the decoded value with the original.
+//! cannot represent (see [`EncodeError`]), and `Codec::round_trip` decodes the payload and compares the result with the
+//! original before it is stored.
 
 mod checksum;
 #[cfg(feature = "compression")]
 pub(crate) mod compressed;
 mod difference;
 mod faithful;
+mod fraction;
 mod json;
 #[cfg(feature = "messagepack")]
 mod messagepack;
@@ -17,8 +18,6 @@ use std::fmt;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-
-pub(crate) use self::difference::Difference;
 
 /// The serialization format of a stored result.
 ///
@@ -40,7 +39,7 @@ pub(crate) use self::difference::Difference;
 /// - with JSON, a value that contains NaN, infinity, a map with compound keys, or a `u128` inside an internally tagged
 ///   enum;
 /// - a map with the key that `serde_json` [reserves](EncodeError::ReservedKey);
-/// - a [lossy result](#lossy-results), if the engine refuses those.
+/// - a [lossy result](#lossy-results).
 ///
 /// The original caller still receives the value, [`Outcome::is_recorded`](crate::Outcome::is_recorded) is `false`, and
 /// the reason is logged. Duplicates fail with [`ResultNotKept`](crate::ErrorKind::ResultNotKept) and do not run.
@@ -49,9 +48,12 @@ pub(crate) use self::difference::Difference;
 ///
 /// A result is lossy if it decodes as a different value. For example, a `#[serde(skip_deserializing)]` field becomes
 /// its default, and an untagged enum becomes the first variant that fits. idem serializes the decoded value and
-/// compares it with the original. If they differ, idem logs a warning and counts the result in
-/// [`LOSSY_RESULTS`](crate::metrics::LOSSY_RESULTS). It still stores the result, unless the engine was built with
-/// [`refuse_lossy_results`](crate::EngineBuilder::refuse_lossy_results).
+/// compares it with the original. If they differ, idem does not store the result, logs a warning, and counts it in
+/// [`LOSSY_RESULTS`](crate::metrics::LOSSY_RESULTS).
+///
+/// Rounding noise is no loss, so `rust_decimal::serde::float` and `serde_with`'s `DurationSecondsWithFrac` are replayed. A
+/// float or a decimal in a string may be off by 2e-15 of its size, or by exactly one nanosecond in seconds, milliseconds
+/// or microseconds, unless it becomes zero. The comparison cannot see the unit, so it also accepts 12.341 as 12.34.
 ///
 /// The warning names the field as it is serialized. Serde presents the fields of a struct that uses `flatten` as map
 /// keys, which may be data, so the warning names the enclosing field instead, if there is one.
@@ -65,16 +67,15 @@ pub(crate) use self::difference::Difference;
 /// - the wrong variant of an untagged enum that is nested in the result, if both variants serialize the same fields and
 ///   do not wrap different structs.
 ///
-/// It also reports a value that is equal but serializes differently, such as a `HashMap` that is first encoded as
-/// Base64, or a deadline that is written as the time that remains.
+/// It also refuses a value that is equal but serializes differently, such as a `HashMap` that is first encoded as
+/// Base64, or a deadline that is written as the time that remains. For a prost message with a map, generate the code
+/// with `btree_map`.
 ///
 /// The comparison calls `Serialize` once more on each value. If it finds a difference, as it does for every random
 /// encoding, it calls `Serialize` another two times on each.
 ///
-/// It runs once the store has acknowledged the result, and is skipped if the call ends before that. A `Serialize` impl
-/// that panics on the decoded value counts as a difference. If your process aborts or exits on a panic, it does so once
-/// for each key, and the retry gets the stored result. With `tx` or `refuse_lossy_results`, the comparison precedes the
-/// write, so such an exit is a crash of the call.
+/// A `Serialize` impl that panics on the decoded value counts as a difference. If your process aborts or exits on a
+/// panic, it does so before the result is stored, which is a crash of the call.
 ///
 /// # `arbitrary_precision`
 ///
@@ -139,7 +140,7 @@ impl Codec {
     ///
     /// # Errors
     ///
-    /// Returns any [`EncodeError`] except [`Unreadable`](EncodeError::Unreadable).
+    /// Returns any [`EncodeError`] except [`Unreadable`](EncodeError::Unreadable) and [`Lossy`](EncodeError::Lossy).
     pub fn encode<T>(self, value: &T, max: usize) -> Result<Vec<u8>, EncodeError>
     where
         T: Serialize + ?Sized,
@@ -177,8 +178,7 @@ impl Codec {
     /// # Errors
     ///
     /// Returns [`EncodeError`] if duplicates would fail with [`ResultNotKept`](crate::ErrorKind::ResultNotKept).
-    /// [`Policy::max_result`](crate::Policy::max_result) is not checked, and a [lossy](#lossy-results) value is
-    /// returned as it was decoded.
+    /// [`Policy::max_result`](crate::Policy::max_result) is not checked.
     pub fn replayed<T>(self, value: &T) -> Result<T, EncodeError>
     where
         T: Serialize + DeserializeOwned,
@@ -186,8 +186,8 @@ impl Codec {
         self.round_trip(value, usize::MAX).map(|(_, replayed)| replayed)
     }
 
-    /// Encodes a value and decodes it once, so that an unreadable payload is never stored. Returns the payload and the
-    /// decoded value.
+    /// Encodes a value and decodes it once, so that an unreadable or lossy payload is never stored. Returns the payload
+    /// and the decoded value.
     ///
     /// # Errors
     ///
@@ -198,6 +198,7 @@ impl Codec {
     {
         let payload = self.encode(value, max)?;
         let replayed = self.decode_checked(&payload).map_err(EncodeError::Unreadable)?;
+        difference::require_equal(value, &replayed)?;
         Ok((payload, replayed))
     }
 
@@ -278,6 +279,15 @@ pub enum EncodeError {
     /// document, which can overflow the stack.
     #[error("a map has the key that `serde_json` reserves for `RawValue`")]
     ReservedKey,
+    /// The payload [decodes as a different value](Codec#lossy-results).
+    #[error("the value changes when it is deserialized")]
+    #[non_exhaustive]
+    Lossy {
+        /// The name of the value's type.
+        type_name: &'static str,
+        /// The field that differs as `Type.field`, if it is known.
+        field: Option<String>,
+    },
 }
 
 impl EncodeError {

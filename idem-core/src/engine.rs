@@ -7,7 +7,6 @@ pub(crate) mod builder;
 mod confirm;
 pub(crate) mod fallback;
 pub(crate) mod forget;
-mod lossy;
 mod names;
 pub(crate) mod nesting;
 pub(crate) mod owned;

@@ -6,11 +6,11 @@
 use std::fmt;
 use std::marker::PhantomData;
 
-use crate::codec::{Codec, DecodeError, Difference, EncodeError};
+use crate::codec::{Codec, DecodeError, EncodeError};
 use crate::error::Error;
 use crate::outcome::{Answered, Encoded, Keepable};
 use crate::protocol::GivenUp;
-use crate::record::{Ending, Kept};
+use crate::record::Ending;
 
 /// The return type of an operation: a `Result` with a [storable](Keepable) value and an error that [wraps
 /// idem's](CarriesIdem).
@@ -74,8 +74,8 @@ impl<E: From<Error>> CarriesIdem for E {
 /// Classifies an operation's errors by what they prove.
 ///
 /// An unclassified error releases the key for a retry with the same arguments, or blocks it under
-/// [`at_most_once`](crate::Policy::at_most_once). If several predicates match, the precedence is `unknown`, `keep`,
-/// `reject`.
+/// [`at_most_once`](crate::Policy::at_most_once). With [`recover`](crate::Call::recover), the retry looks it up first.
+/// If several predicates match, the precedence is `unknown`, `keep`, `reject`.
 ///
 /// ```
 /// use idem::call::Errors;
@@ -105,22 +105,40 @@ impl<E: From<Error>> CarriesIdem for E {
 /// # }
 /// ```
 pub struct Errors<E> {
-    unknown: Option<fn(&E) -> bool>,
+    unknown: Predicates<E>,
     keep: Option<Keep<E>>,
     reject: Option<fn(&E) -> bool>,
 }
 
-/// See [`Keepable::encode_with_copy`].
-type Encode<T> = fn(&T, Codec, usize) -> (Encoded, Option<T>);
-/// See [`Keepable::difference_from_copy`].
-type Compare<T> = fn(&T, &T) -> Option<Box<Difference>>;
-
-/// The `keep` predicate, with the functions that encode, compare and decode the errors that it selects.
+/// The `keep` predicates, with the functions that encode and decode the errors that they select.
 struct Keep<E> {
-    which: fn(&E) -> bool,
-    encode: Encode<E>,
-    compare: Compare<E>,
+    which: Predicates<E>,
+    encode: fn(&E, Codec, usize) -> Encoded,
     decode: fn(Codec, &[u8]) -> Result<E, DecodeError>,
+}
+
+/// Selects an error if any of its functions does. It has a fixed size, so that `Errors` can be a constant.
+struct Predicates<E>([Option<Predicate<E>>; 4]);
+
+type Predicate<E> = fn(&E) -> bool;
+
+impl<E> Predicates<E> {
+    const NONE: Self = Self([None; 4]);
+
+    const fn and(self, which: Predicate<E>) -> Self {
+        let [first, second, third, None] = self.0 else {
+            panic!("`Errors` takes at most four `unknown` and four `keep` predicates");
+        };
+        Self([Some(which), first, second, third])
+    }
+
+    const fn is_empty(&self) -> bool {
+        self.0[0].is_none()
+    }
+
+    fn selects(&self, error: &E) -> bool {
+        self.0.iter().flatten().any(|which| which(error))
+    }
 }
 
 impl<E> Errors<E> {
@@ -128,7 +146,7 @@ impl<E> Errors<E> {
     /// [`at_most_once`](crate::Policy::at_most_once).
     #[must_use]
     pub const fn new() -> Self {
-        Self { unknown: None, keep: None, reject: None }
+        Self { unknown: Predicates::NONE, keep: None, reject: None }
     }
 
     /// Selects errors that leave the outcome unknown, such as timeouts. They block the key until
@@ -137,9 +155,15 @@ impl<E> Errors<E> {
     ///
     /// This does not cover crashes, including one that happens before the error is recorded. Use
     /// [`at_most_once`](crate::Call::at_most_once) if the side effect must not repeat.
+    ///
+    /// A later call selects further errors.
+    ///
+    /// # Panics
+    ///
+    /// Panics on the fifth call.
     #[must_use]
     pub const fn unknown(mut self, which: fn(&E) -> bool) -> Self {
-        self.unknown = Some(which);
+        self.unknown = self.unknown.and(which);
         self
     }
 
@@ -153,13 +177,19 @@ impl<E> Errors<E> {
     /// variant that wraps an idem error is therefore never stored. If your error type converts idem's errors into
     /// something serializable, make sure that the predicate does not select them. Otherwise a transient failure of a
     /// nested call would be stored as permanent.
+    ///
+    /// A later call selects further errors.
+    ///
+    /// # Panics
+    ///
+    /// Panics on the fifth call.
     #[must_use]
     pub const fn keep(mut self, which: fn(&E) -> bool) -> Self
     where
         E: Keepable,
     {
-        self.keep =
-            Some(Keep { which, encode: E::encode_with_copy, compare: E::difference_from_copy, decode: E::decode });
+        let earlier = if let Some(keep) = self.keep { keep.which } else { Predicates::NONE };
+        self.keep = Some(Keep { which: earlier.and(which), encode: E::encode, decode: E::decode });
         self
     }
 
@@ -168,26 +198,36 @@ impl<E> Errors<E> {
     ///
     /// This describes only the current attempt. If an earlier attempt crashed or failed with any other error, it may
     /// have had a side effect, so the key stays bound to the original arguments.
+    ///
+    /// A later call replaces the predicate, because each error that it selects lets the body run again.
     #[must_use]
     pub const fn reject(mut self, which: fn(&E) -> bool) -> Self {
         self.reject = Some(which);
         self
     }
 
-    fn verdict(&self, error: &E, codec: Codec, max: usize) -> (Verdict, Option<E>) {
-        if self.unknown.is_some_and(|which| which(error)) {
-            return (Verdict::GivenUp(GivenUp::Unknown), None);
+    /// Decides how the attempt that returned `reply` ends, and encodes any result to store.
+    fn judge<T: Keepable>(&self, reply: Result<&T, &E>, codec: Codec, max: usize) -> Verdict {
+        match reply {
+            Ok(value) => Verdict::Finished(Ending::Completed, value.encode(codec, max)),
+            Err(error) => self.verdict(error, codec, max),
         }
-        if let Some(keep) = self.keep.as_ref().filter(|keep| (keep.which)(error)) {
+    }
+
+    fn verdict(&self, error: &E, codec: Codec, max: usize) -> Verdict {
+        if self.unknown.selects(error) {
+            return Verdict::GivenUp(GivenUp::Unknown);
+        }
+        if let Some(keep) = self.keep.as_ref().filter(|keep| keep.which.selects(error)) {
             match (keep.encode)(error, codec, max) {
                 // A `#[serde(skip)]` variant, such as one that wraps idem's own error, fails to serialize and is not
                 // stored.
-                (Err(EncodeError::Serialize), _) => {}
-                (encoded, copy) => return (Verdict::Finished(Ending::Failed, encoded), copy),
+                Err(EncodeError::Serialize) => {}
+                encoded => return Verdict::Finished(Ending::Failed, encoded),
             }
         }
         let rejected = self.reject.is_some_and(|which| which(error));
-        (Verdict::GivenUp(if rejected { GivenUp::Rejected } else { GivenUp::Released }), None)
+        Verdict::GivenUp(if rejected { GivenUp::Rejected } else { GivenUp::Released })
     }
 }
 
@@ -199,21 +239,11 @@ pub(crate) enum Verdict {
     GivenUp(GivenUp),
 }
 
-impl Verdict {
-    /// Keeps the attempt finished, but without a result to replay.
-    pub(crate) fn discard_result(&mut self) {
-        if let Self::Finished(_, encoded) = self {
-            *encoded = Ok(Kept::nothing());
-        }
-    }
-}
-
 /// Function pointers that encode, decode and construct an operation's return type `R`. Created by [`returns`].
 pub struct Returns<R, E> {
     map_err: fn(Error) -> E,
     pub(crate) answered: fn(R, Answered) -> R,
     judge: Judge<R, E>,
-    compare: fn(&Errors<E>, &R, &R) -> Option<Box<Difference>>,
     decode: fn(Codec, &[u8]) -> Result<R, DecodeError>,
     from_error: fn(E) -> R,
     pub(crate) is_error: fn(&R) -> bool,
@@ -225,7 +255,7 @@ pub struct Returns<R, E> {
 }
 
 /// See [`Returns::verdict`].
-type Judge<R, E> = fn(&Errors<E>, &R, Codec, usize) -> (Verdict, Option<R>);
+type Judge<R, E> = fn(&Errors<E>, &R, Codec, usize) -> Verdict;
 
 /// Creates the `Returns` for `R`. No other function that the attribute's expansion calls has the bound `R: Reply`, so
 /// the compiler reports an unsuitable return type once instead of once per function.
@@ -234,11 +264,7 @@ pub const fn returns<R: Reply>() -> Returns<R, R::Error> {
     Returns {
         map_err: R::Error::carry,
         answered: |reply, answered| R::from_result(reply.into_result().map(|value| value.answered(answered))),
-        judge: |errors, reply, codec, max| {
-            let (verdict, copy) = judge(errors, reply.as_result(), codec, max);
-            (verdict, copy.map(R::from_result))
-        },
-        compare: |errors, reply, copy| compare(errors, reply.as_result(), copy.as_result()),
+        judge: |errors, reply, codec, max| errors.judge(reply.as_result(), codec, max),
         decode: |codec, payload| R::Value::decode(codec, payload).map(|value| R::from_result(Ok(value))),
         from_error: |error| R::from_result(Err(error)),
         is_error: |reply| reply.as_result().is_err(),
@@ -253,39 +279,12 @@ pub const fn returns_mapped<T: Keepable, E>(map_err: fn(Error) -> E) -> Returns<
     Returns {
         map_err,
         answered: |reply, answered| reply.map(|value| value.answered(answered)),
-        judge: |errors, reply, codec, max| judge(errors, reply.as_ref(), codec, max),
-        compare: |errors, reply, copy| compare(errors, reply.as_ref(), copy.as_ref()),
+        judge: |errors, reply, codec, max| errors.judge(reply.as_ref(), codec, max),
         decode: |codec, payload| T::decode(codec, payload).map(Ok),
         from_error: Err,
         is_error: Result::is_err,
         errors: Errors::new(),
         is_exhaustive: false,
-    }
-}
-
-fn judge<T: Keepable, E>(
-    errors: &Errors<E>,
-    reply: Result<&T, &E>,
-    codec: Codec,
-    max: usize,
-) -> (Verdict, Option<Result<T, E>>) {
-    match reply {
-        Ok(value) => {
-            let (encoded, copy) = value.encode_with_copy(codec, max);
-            (Verdict::Finished(Ending::Completed, encoded), copy.map(Ok))
-        }
-        Err(error) => {
-            let (verdict, copy) = errors.verdict(error, codec, max);
-            (verdict, copy.map(Err))
-        }
-    }
-}
-
-fn compare<T: Keepable, E>(errors: &Errors<E>, reply: Result<&T, &E>, copy: Result<&T, &E>) -> Option<Box<Difference>> {
-    match (reply, copy, &errors.keep) {
-        (Ok(value), Ok(copy), _) => T::difference_from_copy(value, copy),
-        (Err(error), Err(copy), Some(keep)) => (keep.compare)(error, copy),
-        _ => None,
     }
 }
 
@@ -303,18 +302,12 @@ impl<R, E> Returns<R, E> {
 
     /// Returns whether the operation has an `unknown` predicate, so that an error may leave the outcome unknown.
     pub(crate) const fn may_be_unknown(&self) -> bool {
-        self.errors.unknown.is_some()
+        !self.errors.unknown.is_empty()
     }
 
-    /// Decides how the attempt that returned `reply` ends, and encodes any result to store. Also returns the decoded
-    /// copy of that result.
-    pub(crate) fn verdict(&self, reply: &R, codec: Codec, max: usize) -> (Verdict, Option<R>) {
+    /// Decides how the attempt that returned `reply` ends, and encodes any result to store.
+    pub(crate) fn verdict(&self, reply: &R, codec: Codec, max: usize) -> Verdict {
         (self.judge)(&self.errors, reply, codec, max)
-    }
-
-    /// Returns how `reply` differs from its decoded copy, if there is one.
-    pub(crate) fn difference(&self, reply: &R, copy: Option<&R>) -> Option<Box<Difference>> {
-        (self.compare)(&self.errors, reply, copy?)
     }
 
     /// Decodes a stored result as the function's return value. A stored error fails to decode unless the operation uses
@@ -370,7 +363,7 @@ macro_rules! plain {
     )*};
 }
 
-plain!(Errors<E>, Keep<E>, Returns<R, E>, Typed<R>);
+plain!(Errors<E>, Keep<E>, Predicates<E>, Returns<R, E>, Typed<R>);
 
 impl<E> Default for Errors<E> {
     fn default() -> Self {

@@ -1,6 +1,7 @@
 //! Records the metrics and traces of calls. [`metrics`](crate::metrics) defines the metric names.
 
 pub(crate) mod instruments;
+mod lossy;
 pub(crate) mod recoveries;
 pub(crate) mod shown;
 pub(crate) mod throttle;

@@ -168,7 +168,7 @@ async fn a_result_that_does_not_round_trip_is_not_stored_and_not_run_again() {
 }
 
 #[tokio::test]
-async fn a_refused_lossy_result_is_not_replayed_by_any_engine() {
+async fn an_untagged_enum_is_not_replayed_as_another_variant() {
     #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
     #[serde(untagged)]
     enum Payment {
@@ -177,23 +177,7 @@ async fn a_refused_lossy_result_is_not_replayed_by_any_engine() {
     }
     let challenged = Payment::Challenged { id: 7, url: "https://bank.example".to_owned() };
     let server = server();
-    let lenient = engine_in(Codec::Json, &server);
-    let refusing = patient(RedisStore::new(pool(&server, 1))).refuse_lossy_results().build().unwrap();
-    let runs = Runs::default();
-    let pay = async |engine: &Engine, key: &str| {
-        let body = async |_| {
-            runs.add();
-            Ok::<_, Error>(challenged.clone())
-        };
-        engine.operation("pay").key(key).run(body).await
-    };
-    assert_eq!(pay(&refusing, "refused").await.unwrap(), challenged);
-    assert_eq!(pay(&lenient, "stored").await.unwrap(), challenged);
-    for engine in [&refusing, &lenient] {
-        assert_eq!(kind(pay(engine, "refused").await), ErrorKind::ResultNotKept);
-        assert_eq!(pay(engine, "stored").await.unwrap(), Payment::Paid { id: 7 });
-    }
-    assert_eq!(runs.count(), 2);
+    assert_not_stored(Codec::Json, &server, "challenged", Policy::new(), challenged).await;
 }
 
 #[tokio::test]

@@ -55,6 +55,12 @@ impl Run {
         Attempt::new(Arc::clone(&self.claim))
     }
 
+    /// Starts the body by calling its closure, which can have side effects before it returns its future.
+    pub(super) fn start<F>(&mut self, body: impl FnOnce(Attempt) -> F) -> F {
+        let attempt = self.begin();
+        attempt.enter(|| body(attempt.clone()))
+    }
+
     /// Withdraws the claim, under which no side effect has happened. `ttl` replaces the TTL of its record.
     pub(super) async fn withdraw(&mut self, ttl: Option<u64>) {
         if self.claim.is_protected() {

@@ -54,7 +54,8 @@ impl Call {
             Err(reply) => return reply,
         };
         let reply = {
-            let body = pin!(body(tx, run.begin()));
+            let lent = &mut *tx;
+            let body = pin!(run.start(move |attempt| body(lent, attempt)));
             run.run_unleased(body).await
         };
         run.record_in(returns, tx, reply).await
@@ -85,7 +86,7 @@ impl Run {
         if !self.claim.is_protected() && !self.is_guarded {
             return (returns.answered)(reply, self.unprotected());
         }
-        let (verdict, _) = self.judge(returns, &reply);
+        let verdict = self.judge(returns, &reply);
         if !self.claim.is_protected() {
             if matches!(verdict, Verdict::GivenUp(_)) {
                 self.undo_in(tx).await;

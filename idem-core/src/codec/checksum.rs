@@ -7,6 +7,8 @@
 //! The checksums are never stored, and only have to reveal mistakes in a type's definition, so the hash is not
 //! cryptographic.
 
+mod hash;
+
 use std::collections::BTreeMap;
 use std::fmt::Error;
 
@@ -14,6 +16,9 @@ use serde::ser::{
     Serialize, SerializeMap, SerializeSeq, SerializeStruct, SerializeStructVariant, SerializeTuple,
     SerializeTupleStruct, SerializeTupleVariant, Serializer,
 };
+
+use self::hash::{hash, mix, unordered_hash};
+use super::fraction::Fraction;
 
 /// The name of a type, field or variant.
 type Name = &'static str;
@@ -26,11 +31,19 @@ const JSON_NUMBER: Name = "$serde_json::private::Number";
 
 /// The checksum of the parts at one position.
 pub(super) struct Part {
-    pub(super) sum: u64,
+    sum: u64,
+    /// The numbers at this position that may have rounding noise, in ascending order. `sum` only counts them.
+    fractions: Vec<Fraction>,
     /// The innermost struct field that contains the position.
     pub(super) field: Option<Field>,
     /// The number of positions that were serialized before this one.
     pub(super) index: usize,
+}
+
+impl Part {
+    pub(super) fn is_like(&self, other: &Self) -> bool {
+        self.sum == other.sum && self.fractions.iter().zip(&other.fractions).all(|(one, other)| one.is_like(other))
+    }
 }
 
 pub(super) type Parts = BTreeMap<u64, Part>;
@@ -59,6 +72,9 @@ pub(super) fn total(value: &dyn Summable) -> Result<u64, Error> {
 pub(super) fn parts(value: &dyn Summable) -> Result<Parts, Error> {
     let mut parts = Parts::new();
     value.add_to(&mut Sums { total: 0, parts: Some(&mut parts) })?;
+    for part in parts.values_mut() {
+        part.fractions.sort_by(Fraction::order);
+    }
     Ok(parts)
 }
 
@@ -102,6 +118,15 @@ impl<'a, 'p> Walker<'a, 'p> {
         }
     }
 
+    /// Adds a number that is compared by its value. Only [`parts`] does that.
+    #[cold]
+    fn add_fraction(&mut self, kind: Kind, fraction: Fraction) {
+        self.add(kind, 0);
+        if let Some(part) = self.sums.parts.as_mut().and_then(|parts| parts.get_mut(&self.position)) {
+            part.fractions.push(fraction);
+        }
+    }
+
     /// Adds a compound value, and returns the serializer for its members.
     #[inline]
     fn open(mut self, kind: Kind, name: Name) -> Members<'a, 'p> {
@@ -120,7 +145,7 @@ impl<'a, 'p> Walker<'a, 'p> {
 #[cold]
 fn add_part(parts: &mut Parts, position: u64, field: Option<Field>, hash: u64) {
     let index = parts.len();
-    let part = parts.entry(position).or_insert(Part { sum: 0, field, index });
+    let part = parts.entry(position).or_insert(Part { sum: 0, fractions: Vec::new(), field, index });
     part.sum = part.sum.wrapping_add(hash);
 }
 
@@ -176,6 +201,12 @@ impl<'a, 'p> Serializer for Walker<'a, 'p> {
 
     #[inline]
     fn serialize_f64(mut self, value: f64) -> Result<(), Error> {
+        if self.sums.parts.is_some()
+            && let Some(fraction) = Fraction::of(value)
+        {
+            self.add_fraction(Kind::Float, fraction);
+            return Ok(());
+        }
         // All NaNs count as equal. Adding zero turns -0.0 into 0.0.
         let value = if value.is_nan() { f64::NAN } else { value + 0.0 };
         self.add(Kind::Float, value.to_bits());
@@ -187,12 +218,18 @@ impl<'a, 'p> Serializer for Walker<'a, 'p> {
     }
 
     #[inline]
-    fn serialize_str(self, value: &str) -> Result<(), Error> {
+    fn serialize_str(mut self, value: &str) -> Result<(), Error> {
+        if self.sums.parts.is_some()
+            && let Some(fraction) = Fraction::parse(value)
+        {
+            self.add_fraction(Kind::Text, fraction);
+            return Ok(());
+        }
         self.serialize_bytes(value.as_bytes())
     }
 
     fn serialize_bytes(mut self, value: &[u8]) -> Result<(), Error> {
-        let content = if self.sums.parts.is_some() { unordered_hash(unsigned_zero(value)) } else { hash(value) };
+        let content = if self.sums.parts.is_some() { unordered_hash(value) } else { hash(value) };
         self.add(Kind::Text, content);
         Ok(())
     }
@@ -353,37 +390,4 @@ impl SerializeMap for Members<'_, '_> {
     fn end(self) -> Result<(), Error> {
         Ok(())
     }
-}
-
-/// 2^64 divided by the golden ratio.
-const GOLDEN: u64 = 0x9e37_79b9_7f4a_7c15;
-
-/// Combines two numbers with the finalizer of `SplitMix64`, so that sums of the results collide only by chance.
-#[inline]
-const fn mix(first: u64, second: u64) -> u64 {
-    let bits = first.wrapping_add(1).wrapping_mul(GOLDEN) ^ second;
-    let bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    bits ^ (bits >> 31)
-}
-
-/// Hashes eight bytes at a time. The result must pass through [`mix`] before it is added to a sum.
-#[inline]
-fn hash(bytes: &[u8]) -> u64 {
-    let absorb = |state: u64, word: u64| (state.rotate_left(23) ^ word).wrapping_mul(GOLDEN);
-    let (words, rest) = bytes.as_chunks();
-    let state = words.iter().fold(bytes.len() as u64, |state, word| absorb(state, u64::from_le_bytes(*word)));
-    absorb(state, rest.iter().fold(0, |word, byte| word << 8 | u64::from(*byte)))
-}
-
-/// Removes the sign from the text of a negative zero, such as `-0.00`, which decimal types write but do not read back.
-fn unsigned_zero(text: &[u8]) -> &[u8] {
-    match text {
-        [b'-', digits @ ..] if digits.starts_with(b"0") && digits.iter().all(|byte| b"0.".contains(byte)) => digits,
-        _ => text,
-    }
-}
-
-fn unordered_hash(bytes: &[u8]) -> u64 {
-    bytes.iter().fold(0, |sum, byte| sum.wrapping_add(mix(0, u64::from(*byte))))
 }

@@ -7,44 +7,31 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use serde::Serialize;
 
+use super::EncodeError;
 use super::checksum::{self, Field, Parts, Summable};
 
-/// Describes a result that changes when it is decoded. It contains no data.
-#[derive(Debug)]
-pub struct Difference {
-    pub(crate) type_name: &'static str,
-    field: Option<Field>,
+/// Fails with [`EncodeError::Lossy`] unless `replayed` serializes like `original`.
+pub(super) fn require_equal<T: Serialize>(original: &T, replayed: &T) -> Result<(), EncodeError> {
+    // If `T` is an enum, compare its variants too, because serde does not report the variant of an untagged enum.
+    check(original, replayed, discriminant(original) == discriminant(replayed), type_name::<T>())
 }
 
-impl Difference {
-    /// Returns how `replayed` differs from `original`, or `None` if they serialize alike.
-    pub(crate) fn between<T: Serialize>(original: &T, replayed: &T) -> Option<Box<Self>> {
-        // If `T` is an enum, compare its variants too, because serde does not report the variant of an untagged enum.
-        Self::find(original, replayed, discriminant(original) == discriminant(replayed), type_name::<T>())
-    }
-
-    fn find(
-        original: &dyn Summable,
-        replayed: &dyn Summable,
-        is_same_variant: bool,
-        type_name: &'static str,
-    ) -> Option<Box<Self>> {
-        // A borrowed `Cow` is decoded as an owned one, which is equal to it.
-        let is_same_variant = is_same_variant || type_name.starts_with("alloc::borrow::Cow<");
-        // A `Serialize` impl may fail or panic on a field that decoding has lost. The body has had its side effect, so
-        // that must not fail the call.
-        let field = match catch_unwind(AssertUnwindSafe(|| compare(original, replayed))) {
-            Ok(Ok(Comparison::Equal)) if is_same_variant => return None,
-            Ok(Ok(Comparison::DiffersIn(field))) => field,
-            _ => None,
-        };
-        Some(Box::new(Self { type_name, field }))
-    }
-
-    /// Returns the field that differs as `Type.field`, if it is known.
-    pub(crate) fn field(&self) -> Option<String> {
-        self.field.map(|(owner, name)| format!("{owner}.{name}"))
-    }
+fn check(
+    original: &dyn Summable,
+    replayed: &dyn Summable,
+    is_same_variant: bool,
+    type_name: &'static str,
+) -> Result<(), EncodeError> {
+    // A borrowed `Cow` is decoded as an owned one, which is equal to it.
+    let is_same_variant = is_same_variant || type_name.starts_with("alloc::borrow::Cow<");
+    // A `Serialize` impl may fail or panic on a field that decoding has lost. The body has had its side effect, so that
+    // must not fail the call.
+    let field = match catch_unwind(AssertUnwindSafe(|| compare(original, replayed))) {
+        Ok(Ok(Comparison::Equal)) if is_same_variant => return Ok(()),
+        Ok(Ok(Comparison::DiffersIn(field))) => field,
+        _ => None,
+    };
+    Err(EncodeError::Lossy { type_name, field: field.map(|(owner, name)| format!("{owner}.{name}")) })
 }
 
 enum Comparison {
@@ -67,10 +54,12 @@ fn compare(original: &dyn Summable, replayed: &dyn Summable) -> Result<Compariso
 /// Finds the first position that differs between the values, but not between two serializations of the same value.
 fn compare_parts(original: &[Parts; 2], replayed: &[Parts; 2]) -> Comparison {
     let differs = |position: &u64| {
-        let sums = |value: &[Parts; 2]| value.each_ref().map(|parts| parts.get(position).map(|part| part.sum));
-        let [before, before_again] = sums(original);
-        let [after, after_again] = sums(replayed);
-        before != after && before == before_again && after == after_again
+        let is_alike = |one: &Parts, other: &Parts| match (one.get(position), other.get(position)) {
+            (Some(one), Some(other)) => one.is_like(other),
+            (one, other) => one.is_none() && other.is_none(),
+        };
+        let ([before, before_again], [after, after_again]) = (original, replayed);
+        !is_alike(before, after) && is_alike(before, before_again) && is_alike(after, after_again)
     };
     let differing = original[0].iter().chain(&replayed[0]).filter(|(position, _)| differs(position));
     let first = differing.map(|(_, part)| part).min_by_key(|part| (part.field.is_none(), part.index));

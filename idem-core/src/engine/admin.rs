@@ -5,6 +5,7 @@ use std::time::Duration;
 use tracing::Span;
 
 use super::Engine;
+use crate::codec::EncodeError;
 use crate::durability::Durability;
 use crate::error::{Error, Failure};
 use crate::identity::Identity;
@@ -33,14 +34,12 @@ impl Engine {
     pub(super) fn encode<T: Keepable>(&self, identity: &Identity, result: &T) -> Result<Kept, Error> {
         let settings = self.settings();
         let not_kept = || Error::about(identity, Failure::ResultNotKept);
-        let encoded = result.encode_verified(settings.codec, settings.policy.get_max_result());
-        let (kept, difference) = encoded.map_err(|_| not_kept())?;
-        if let Some(difference) = difference {
+        let encoded = result.encode(settings.codec, settings.policy.get_max_result());
+        if let Err(EncodeError::Lossy { type_name, field }) = &encoded {
             let instruments = self.instrumentation().for_operation(identity.shared_name());
-            if !self.accept_lossy(&difference, &instruments, &Span::current()) {
-                return Err(not_kept());
-            }
+            instruments.report_lossy(type_name, field.as_deref(), &Span::current());
         }
+        let kept = encoded.map_err(|_| not_kept())?;
         #[cfg(feature = "compression")]
         let kept = kept.compressed_above(settings.policy.get_compress_above());
         // During a migration, the record may be in any of these stores.

@@ -31,7 +31,6 @@ pub struct EngineBuilder {
 pub(crate) struct Settings {
     pub(crate) policy: Policy,
     pub(crate) codec: Codec,
-    pub(crate) refuses_lossy_results: bool,
     pub(crate) migrate: Option<Arc<Migrate>>,
     pub(crate) has_readable_keys: bool,
 }
@@ -44,7 +43,6 @@ impl EngineBuilder {
             settings: Settings {
                 policy: Policy::new(),
                 codec: Codec::default(),
-                refuses_lossy_results: false,
                 migrate: None,
                 has_readable_keys: false,
             },
@@ -69,38 +67,6 @@ impl EngineBuilder {
     /// body.
     pub fn codec(mut self, codec: Codec) -> Self {
         self.settings.codec = codec;
-        self
-    }
-
-    /// Does not store a result or error that duplicates would receive with a different value. By default, idem stores
-    /// such a [lossy result](Codec#lossy-results) and logs a warning.
-    ///
-    /// The original caller still receives the value. Duplicates do not run, and fail with
-    /// [`ResultNotKept`](crate::ErrorKind::ResultNotKept). If you pass a lossy value to [`Engine::resolve`] or
-    /// [`Engine::amend`], they fail with that error and change nothing. Results that are already stored are replayed as
-    /// before.
-    ///
-    /// ```
-    /// use idem::{Engine, Error, ErrorKind, MemoryStore};
-    ///
-    /// #[derive(Debug, serde::Serialize, serde::Deserialize)]
-    /// struct Order {
-    ///     #[serde(skip_deserializing)] // a duplicate would receive 0
-    ///     id: u64,
-    /// }
-    ///
-    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// let engine = Engine::builder(MemoryStore::new()).refuse_lossy_results().build()?;
-    /// let create = async || {
-    ///     let call = engine.operation("orders.create").key("request-1");
-    ///     call.run(async |_| Ok::<_, Error>(Order { id: 7 })).await
-    /// };
-    /// assert_eq!(create().await?.id, 7);
-    /// assert_eq!(create().await.unwrap_err().kind(), ErrorKind::ResultNotKept);
-    /// # Ok(()) }
-    /// ```
-    pub fn refuse_lossy_results(mut self) -> Self {
-        self.settings.refuses_lossy_results = true;
         self
     }
 
@@ -201,11 +167,16 @@ impl EngineBuilder {
                 fallbacks,
             )
         };
-        let source = |Fallback { rule, store, durability }| Source {
-            rule,
-            engine: store.map(|store| build(store, Required::for_fallback_store(durability, &*self.store), Vec::new())),
-        };
-        let sources = self.fallbacks.into_iter().map(source).collect();
+        let mut sources = Vec::new();
+        for Fallback { rule, stores, durability } in self.fallbacks {
+            if stores.is_empty() {
+                sources.push(Source { rule: rule.clone(), engine: None });
+            }
+            for store in stores {
+                let engine = build(store, Required::for_fallback_store(durability, &*self.store), Vec::new());
+                sources.push(Source { rule: rule.clone(), engine: Some(engine) });
+            }
+        }
         build(self.store, Required::Policy, sources)
     }
 }

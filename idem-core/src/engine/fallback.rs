@@ -74,12 +74,12 @@ use crate::store::{AnyStore, Store};
 #[must_use = "a fallback has no effect until it is passed to `EngineBuilder::fallback`"]
 pub struct Fallback {
     pub(super) rule: Rule,
-    pub(super) store: Option<Box<dyn AnyStore>>,
+    pub(super) stores: Vec<Box<dyn AnyStore>>,
     pub(super) durability: Option<Durability>,
 }
 
 /// Which calls a fallback applies to, and how their identities differed.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 pub(crate) struct Rule {
     /// Current operation names. Empty means all operations.
     pub(super) operations: Vec<Cow<'static, str>>,
@@ -119,9 +119,10 @@ impl Fallback {
         self
     }
 
-    /// Looks in `store`, such as another server or another key prefix. The store must remain writable.
+    /// Looks in `store`, such as another server or another key prefix. The store must remain writable. Call it
+    /// again to look in more stores.
     pub fn store(mut self, store: impl Store) -> Self {
-        self.store = Some(Box::new(store));
+        self.stores.push(Box::new(store));
         self
     }
 
@@ -167,11 +168,11 @@ impl Fallback {
     /// Returns whether the old location differs from the current one for every operation that the fallback names.
     fn is_valid(&self) -> bool {
         let Rule { operations, renames, before_tx, first_release, .. } = &self.rule;
-        let moved = self.store.is_some() || *before_tx || first_release.is_some();
+        let moved = !self.stores.is_empty() || *before_tx || first_release.is_some();
         let renamed = !renames.is_empty()
             && renames.iter().all(|(from, to)| from != to)
             && operations.iter().all(|name| renames.iter().any(|(_, to)| to == name));
-        (moved || renamed) && (self.durability.is_none() || self.store.is_some())
+        (moved || renamed) && (self.durability.is_none() || !self.stores.is_empty())
     }
 }
 
@@ -181,14 +182,13 @@ pub(super) fn check(fallbacks: &[Fallback], policy: Policy) -> Result<(), Config
         if !fallback.is_valid() {
             return Err(ConfigError::Fallback);
         }
-        if let (Some(store), Some(level)) = (&fallback.store, fallback.durability) {
-            policy.durability(level).check_for(|level| store.supports(level))?;
+        if let Some(level) = fallback.durability {
+            policy.durability(level).check_for(|level| fallback.stores.iter().all(|store| store.supports(level)))?;
         }
     }
     let overlapping = || fallbacks.iter().filter(|fallback| fallback.rule.overlaps);
     let renames: Vec<_> = overlapping().flat_map(|fallback| &fallback.rule.renames).collect();
-    let moves: Vec<_> =
-        overlapping().filter(|fallback| fallback.store.is_some()).map(|fallback| &fallback.rule).collect();
+    let moves: Vec<_> = overlapping().flat_map(|fallback| fallback.stores.iter().map(|_| &fallback.rule)).collect();
     let is_ambiguous = any_pair(&renames, |a, b| (a.1 == b.1 && a.0 != b.0) || a.1 == b.0)
         || any_pair(&moves, |a, b| a.operations.is_empty() || a.operations.iter().any(|name| b.covers(name)));
     if is_ambiguous || overlapping().any(|fallback| fallback.rule.before_tx || fallback.rule.first_release.is_some()) {

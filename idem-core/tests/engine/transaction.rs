@@ -197,13 +197,13 @@ async fn a_custom_transaction_is_polled_only_under_the_operations_own_wait() {
 }
 
 #[tokio::test]
-async fn a_refused_lossy_result_commits_without_its_value() {
+async fn a_lossy_result_commits_without_its_value() {
     #[derive(Debug, serde::Serialize, serde::Deserialize)]
     struct Row {
         #[serde(skip_deserializing)]
         id: u64,
     }
-    let engine = Engine::transactions_only().refuse_lossy_results().build().expect("valid settings");
+    let engine = Engine::transactions_only().build().expect("valid settings");
     let db = Db::default();
     let insert = async |tx: &mut Tx<'_>| {
         pay(&engine, 5).run_in(tx, async |_, _| Ok::<Outcome<Row>, Error>(Row { id: 7 }.into())).await
@@ -225,4 +225,12 @@ async fn the_limit_of_the_engines_store_does_not_apply() {
         assert_eq!(call.await.expect("the result is stored").is_replayed(), is_replay);
         tx.commit();
     }
+}
+
+#[tokio::test]
+async fn a_closure_has_its_own_attempt_before_it_returns_its_future() {
+    let engine = Engine::transactions_only().build().expect("valid settings");
+    let db = Db::default();
+    let body = |_: &mut Tx<'_>, _| std::future::ready(Ok::<_, Error>(Attempt::try_current().is_some()));
+    assert_eq!(pay(&engine, 5).run_in(&mut db.begin(), body).await, Ok(true));
 }

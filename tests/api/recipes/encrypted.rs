@@ -6,7 +6,7 @@ use std::cell::Cell;
 
 use idem::admin::{Expected, InspectReply, Key, State};
 use idem::store::record::Record;
-use idem::{Engine, Error, ErrorKind, Identity, MemoryStore, with_engine};
+use idem::{Engine, Error, ErrorKind, Identity, with_engine};
 use metrics_util::debugging::{DebugValue, DebuggingRecorder};
 
 thread_local! {
@@ -78,30 +78,25 @@ async fn the_check_for_lossy_results_raises_no_alarm() {
         id: u64,
     }
 
-    let builder = || Engine::builder(MemoryStore::new());
-    for builder in [builder(), builder().refuse_lossy_results()] {
-        let recorder = DebuggingRecorder::new();
-        let _recording = metrics::set_default_local_recorder(&recorder);
-        let engine = builder.build().unwrap();
-        for request in (0..100).map(|number| format!("request-{number}")) {
-            let first = with_engine(engine.clone(), token(&request)).await.unwrap();
-            assert_eq!(with_engine(engine.clone(), token(&request)).await, Ok(first));
-        }
-        // This result is counted, which shows that the counter works.
-        let lossy = async |_| Ok::<_, Error>(Lossy { token: Encrypted(String::new()), id: 7 });
-        engine.operation("lossy").key("k").fingerprint(&()).run(lossy).await.unwrap();
-
-        let series = recorder.snapshotter().snapshot().into_vec();
-        let alarms: Vec<_> = series
-            .iter()
-            .filter(|(key, .., value)| {
-                key.key().name() == idem::metrics::LOSSY_RESULTS && *value != DebugValue::Counter(0)
-            })
-            .flat_map(|(key, ..)| key.key().labels().map(metrics::Label::value))
-            .collect();
-        assert_eq!(alarms, ["lossy"]);
+    let recorder = DebuggingRecorder::new();
+    let _recording = metrics::set_default_local_recorder(&recorder);
+    let engine = Engine::in_memory();
+    for request in (0..100).map(|number| format!("request-{number}")) {
+        let first = with_engine(engine.clone(), token(&request)).await.unwrap();
+        assert_eq!(with_engine(engine.clone(), token(&request)).await, Ok(first));
     }
-    assert_eq!(RUNS.get(), 200);
+    // This result is counted, which shows that the counter works.
+    let lossy = async |_| Ok::<_, Error>(Lossy { token: Encrypted(String::new()), id: 7 });
+    engine.operation("lossy").key("k").fingerprint(&()).run(lossy).await.unwrap();
+
+    let series = recorder.snapshotter().snapshot().into_vec();
+    let alarms: Vec<_> = series
+        .iter()
+        .filter(|(key, .., value)| key.key().name() == idem::metrics::LOSSY_RESULTS && *value != DebugValue::Counter(0))
+        .flat_map(|(key, ..)| key.key().labels().map(metrics::Label::value))
+        .collect();
+    assert_eq!(alarms, ["lossy"]);
+    assert_eq!(RUNS.get(), 100);
 }
 
 #[tokio::test]

@@ -3,12 +3,12 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BinaryHeap, HashMap, HashSet};
 
-use idem_core::{Codec, Error, Outcome};
+use idem_core::{Codec, Engine, Error, MemoryStore, Outcome};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Value, json};
 
-use super::{Model, Reported, SECRET, builder, model, report_of};
+use super::{Model, Reported, SECRET, model, report_of};
 
 fn codecs() -> impl Iterator<Item = Codec> {
     crate::codecs().chain(Codec::from_letter(b'x'))
@@ -16,15 +16,18 @@ fn codecs() -> impl Iterator<Item = Codec> {
 
 /// Stores `value` under `calls` different keys.
 async fn store<T: Clone + Serialize + DeserializeOwned>(codec: Codec, value: &T, calls: u32) -> Reported {
-    let engine = builder(false).codec(codec).build().expect("valid settings");
-    report_of(async {
+    let engine = Engine::builder(MemoryStore::new()).codec(codec).build().expect("valid settings");
+    let mut stored = 0;
+    let reported = report_of(async {
         for key in 0..calls {
             let call = engine.operation("create").key(&key);
             let outcome = call.run(async |_| Ok::<Outcome<T>, Error>(value.clone().into())).await;
-            assert!(outcome.expect("it runs").is_recorded(), "{codec:?}: {}", std::any::type_name::<T>());
+            stored += u64::from(outcome.expect("it runs").is_recorded());
         }
     })
-    .await
+    .await;
+    assert_eq!(stored + reported.count, u64::from(calls), "{codec:?}: {}", std::any::type_name::<T>());
+    reported
 }
 
 async fn is_exact<T: Clone + Serialize + DeserializeOwned>(value: T) {
