@@ -60,7 +60,7 @@ function(q)
         description: 'Time spent waiting for a concurrent call under OnConflict::Wait.',
       } + histogram('idem_wait_seconds'),
       p.graph(40, 'Lossy results', 'ops') + p.at(x=0, y=39, w=24, h=8) + {
-        description: 'Results and stored errors per second that change when they are deserialized. Their duplicates receive a different value, or fail with ResultNotKept under refuse_lossy_results. A warning in the log names the type and, if possible, the field.',
+        description: 'Results and stored errors per second that change when they are deserialized. They are not stored, so their duplicates fail with ResultNotKept. A warning in the log names the type and, if possible, the field.',
         targets: [p.target('A', '{{operation}}', 'sum by (operation) (%s)' % q.rate('idem_lossy_results_total'))],
       },
     ]),
