@@ -344,8 +344,8 @@ async fn after_a_recovery_that_outlasted_the_lease_the_body_does_not_begin() {
 async fn a_takeover_is_remembered_for_longer_than_a_failure() {
     let engine = engine(POLICY.retention(LEASE * 2));
     crashes(pay(&engine)).await;
-    let fails = pay(&engine).recover(async || Ok(None)).run(async |_| Err::<u32, _>(PayError::Busy));
-    assert_eq!(fails.await, Err(PayError::Busy));
+    let recovering = pay(&engine).errors(Errors::new().unknown(|_| false)).recover(async || Ok(None));
+    assert_eq!(recovering.run(async |_| Err::<u32, _>(PayError::Busy)).await, Err(PayError::Busy));
     sleep(LEASE * 3).await;
     assert_eq!(attempt(pay(&engine)).await, Ok((3, true)));
 }

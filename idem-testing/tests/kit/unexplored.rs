@@ -166,7 +166,11 @@ fn a_fake_server_with_its_own_engine_is_not_reported() {
         (serve(Engine::in_memory(), bank.clone()), bank)
     });
     let is_paid = async |(_, bank): &(_, Bank), ()| assert!(bank.entries().contains(&"charge"));
-    simulation.explore(async |(address, _)| request(*address).await, is_paid).unwrap();
+    let call = async |(address, _): &(SocketAddr, Bank)| {
+        crash_point("sending").await;
+        request(*address).await
+    };
+    simulation.explore(call, is_paid).unwrap();
 }
 
 #[test]
