@@ -38,7 +38,7 @@ pub(crate) enum Scope {
 /// The warnings that a layer and its clones have logged.
 pub(crate) struct Warnings {
     pub(crate) unnamed: Once,
-    pub(crate) overrides: [Once; 6],
+    pub(crate) overrides: [Once; 5],
     pub(crate) hung: Throttle,
     pub(crate) unread_failure: Throttle,
     pub(crate) large_request: Throttle,

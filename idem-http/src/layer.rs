@@ -610,7 +610,7 @@ impl IdempotencyLayer {
             max_request: None,
             warnings: Arc::new(Warnings {
                 unnamed: Once::new(),
-                overrides: [const { Once::new() }; 6],
+                overrides: [const { Once::new() }; 5],
                 hung: Throttle::default(),
                 unread_failure: Throttle::default(),
                 large_request: Throttle::default(),

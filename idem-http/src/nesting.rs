@@ -50,7 +50,7 @@ pub(crate) struct Inner {
     /// The scopes of the enclosing layers' records, followed by this layer's own. A layer created with `shared` has an
     /// empty scope.
     scopes: Vec<String>,
-    /// Set if the layer has the name, scope and key of the enclosing one.
+    /// Set if the layer may have to continue a request in the enclosing layer's record.
     twin: Option<Twin>,
 }
 
@@ -128,7 +128,7 @@ impl Protection {
         let is_same_scope = scope.is_empty() || scopes.last() == Some(&scope);
         let is_twin = is_same_key && is_same_scope && own.locates_like(&self.config);
         let has_record = !(is_twin && own.stores_like(&self.config));
-        request.config.warn_about_overrides(&self.config, is_twin, has_record);
+        request.config.warn_about_overrides(&self.config, has_record);
         self.inner_stores_event_streams.fetch_or(own.stores_event_streams, Relaxed);
         if !has_record {
             return Ok(None);
@@ -153,12 +153,8 @@ impl Protection {
         scopes.push(scope);
         address.operation = address.operation.clone().scope(&("nested", &scopes));
 
-        let twin = if is_twin {
-            Some(Twin::new(self, address, request).await?)
-        } else {
-            self.withdrawal.complete().await;
-            None
-        };
+        let twin = if is_twin { Twin::find(self, address, request).await? } else { None };
+        self.withdrawal.complete().await;
         prepared.task = self.task;
         Ok(Some(Inner { scopes, twin }.into()))
     }

@@ -1,10 +1,7 @@
-//! Keeps nested layers compatible with the records of release 0.1.3. This module only applies if the inner layer is a
-//! [`Twin`].
+//! Continues the requests that release 0.1.3 left unfinished. This module only applies if the inner layer is a [`Twin`].
 //!
-//! Release 0.1.3 stores a twin's requests in the outer layer's record. That release looks for the twin's own record
-//! while it holds the outer claim, and looks again if the outer record's attempt number changes. So that both releases
-//! can run together, a twin in this release leaves the outer claim in place, and each of its attempts also counts as an
-//! attempt in the outer record.
+//! That release stored a twin's requests in the outer layer's record. A retry has to run there, because that record
+//! knows of the earlier attempt, and determines its downstream key.
 
 use std::pin::{Pin, pin};
 use std::sync::atomic::Ordering::Relaxed;
@@ -22,30 +19,26 @@ use crate::target::{Address, Received};
 /// An inner layer with its own record, but with the name, scope and key of the outer layer.
 pub(super) struct Twin {
     outer: Arc<Protection>,
-    /// The call that writes the twin's own record. Set only if the twin may have to claim the outer record instead, to
-    /// continue a request that release 0.1.3 left unfinished there. `move_to_own_record` then uses this call to store
-    /// the response.
+    /// The call with which `move_to_own_record` stores the response in the twin's own record.
     own_call: Mutex<Option<Call>>,
 }
 
 impl Twin {
-    /// Creates the twin. If the outer record has an earlier attempt and the twin has no record yet, the twin has to
-    /// continue in the outer record. In that case, this adds the outer record to the aliases of `address`, and
-    /// withdraws the outer layer's claim so that the twin can claim that record.
-    pub(super) async fn new(
+    /// Returns the twin if it has to continue in the outer record, because that has an earlier attempt and the twin has
+    /// no record yet. In that case, this adds the outer record to the aliases of `address`.
+    pub(super) async fn find(
         outer: &Arc<Protection>,
         address: &mut Address,
         request: &Arc<Received>,
-    ) -> Result<Self, Problem> {
-        let mut own_call = None;
-        if outer.attempt.may_repeat() && !address.call(request).has_record().await.map_err(Problem::from_layer_error)? {
-            own_call = Some(address.call(request));
-            let alias = Alias::default().name(outer.attempt.identity().name().to_owned());
-            address.aliases.push(alias.scope(outer.address.operation.scope_key()));
-            address.outer_digest = Some(outer.address.digest.into());
-            outer.withdrawal.complete().await;
+    ) -> Result<Option<Self>, Problem> {
+        if !outer.attempt.may_repeat() || address.call(request).has_record().await.map_err(Problem::from_layer_error)? {
+            return Ok(None);
         }
-        Ok(Self { outer: Arc::clone(outer), own_call: own_call.into() })
+        let own_call = Some(address.call(request));
+        let alias = Alias::default().name(outer.attempt.identity().name().to_owned());
+        address.aliases.push(alias.scope(outer.address.operation.scope_key()));
+        address.outer_digest = Some(outer.address.digest.into());
+        Ok(Some(Self { outer: Arc::clone(outer), own_call: own_call.into() }))
     }
 
     /// Runs `handling` as the attempt of `own`, which is the twin's claim on either the outer record or its own.
@@ -54,7 +47,6 @@ impl Twin {
         own: &Protection,
         handling: Pin<&mut impl Future<Output = Result<Recorded, Unstored<E>>>>,
     ) -> Result<Recorded, Unstored<E>> {
-        count_attempt(&self.outer);
         let is_in_outer_record = own.attempt.identity() == self.outer.attempt.identity();
         if !is_in_outer_record {
             return handling.await;

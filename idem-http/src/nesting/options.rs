@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use idem_core::{OnConflict, OnCrash, OnOutage, Policy};
+use idem_core::{OnConflict, OnOutage, Policy};
 
 use crate::config::{Config, Storage};
 
@@ -70,26 +70,16 @@ impl Config {
             .map_or(Ok(combined), |(option, _)| Err(option))
     }
 
-    /// Warns of the options that can't take full effect because `outer` claims first. `is_twin` means that this layer
-    /// has the name, scope and key of `outer`, in which case `outer` holds its claim while this layer runs.
-    pub(super) fn warn_about_overrides(&self, outer: &Self, is_twin: bool, has_record: bool) {
+    /// Warns of the options that can't take full effect because `outer` claims first.
+    pub(super) fn warn_about_overrides(&self, outer: &Self, has_record: bool) {
         let own_policy = self.policy;
         let outer_policy = outer.policy;
-        let wait = |policy: Policy| match policy.get_on_conflict() {
-            OnConflict::Wait(limit) => Some(limit),
-            _ => None,
-        };
+        let waits = |policy: Policy| matches!(policy.get_on_conflict(), OnConflict::Wait(_));
         let overrides = [
-            ("OnConflict::Wait", wait(own_policy) > wait(outer_policy) && (is_twin || wait(outer_policy).is_none())),
+            ("OnConflict::Wait", waits(own_policy) && !waits(outer_policy)),
             (
                 "OnOutage::RunUnprotected",
                 own_policy.get_on_outage() != OnOutage::Refuse && outer_policy.get_on_outage() == OnOutage::Refuse,
-            ),
-            (
-                "OnCrash::Rerun",
-                is_twin
-                    && own_policy.get_on_crash() == OnCrash::Rerun
-                    && outer_policy.get_on_crash() == OnCrash::Refuse,
             ),
             ("route", !has_record && self.route.is_some() && outer.route.is_none()),
             ("overlap", !has_record && self.overlaps && !outer.overlaps),

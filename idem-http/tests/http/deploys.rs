@@ -171,3 +171,16 @@ async fn shutdown_lets_a_request_claim_with_an_inner_policy() {
     let (answer, left) = tokio::join!(ask(&app), shutdown);
     assert_eq!((answer.text(), left), ("1", 0));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_clone_with_its_own_policy_does_not_hold_the_outer_claim() {
+    let outer = acme(&Engine::in_memory());
+    let slow = Router::new().fallback(|| tokio::time::sleep(LONG / 2));
+    let app = slow.layer(outer.clone().policy(WAIT)).layer(outer);
+    let duplicate = async {
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        ask(&app).await
+    };
+    let (first, duplicate) = tokio::join!(ask(&app), duplicate);
+    assert_eq!((first.status, duplicate.status, duplicate.is_replay()), (200, 200, true));
+}
