@@ -141,6 +141,12 @@ impl Config {
         if self.policy.get_at_most_once() { Verdict::Unknown } else { Verdict::Release }
     }
 
+    /// Classifies a handler's problem. Its status only describes the idem call that failed, and the handler may have
+    /// had its side effect before that call.
+    pub(crate) fn problem_verdict(&self, status: StatusCode) -> Verdict {
+        if self.policy.get_at_most_once() { Verdict::Unknown } else { status.into() }
+    }
+
     pub(crate) fn requires_key(&self) -> bool {
         self.is_required || (self.policy.get_at_most_once() && !self.policy.get_run_without_key())
     }

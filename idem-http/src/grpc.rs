@@ -3,7 +3,6 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
-use idem_core::ErrorKind;
 
 use crate::body::Body;
 use crate::config::Config;
@@ -99,7 +98,6 @@ pub(crate) struct StatusReader {
     protocol: Protocol,
     code: Option<u16>,
     is_problem: bool,
-    is_conflict: bool,
     has_message: bool,
     /// An incomplete group of base64 digits.
     digits: Vec<u8>,
@@ -116,7 +114,6 @@ impl StatusReader {
             protocol: Protocol::from_headers(headers)?,
             code: None,
             is_problem: false,
-            is_conflict: false,
             has_message: false,
             digits: Vec::new(),
             frame: Vec::new(),
@@ -133,10 +130,7 @@ impl StatusReader {
     }
 
     fn trailer(&mut self, name: &str, value: &str) {
-        if name.eq_ignore_ascii_case(PROBLEM) {
-            self.is_problem = true;
-            self.is_conflict = value.trim() == ErrorKind::InFlight.as_str();
-        }
+        self.is_problem |= name.eq_ignore_ascii_case(PROBLEM);
         if name.eq_ignore_ascii_case(STATUS) {
             self.code = value.trim().parse().ok();
         }
@@ -188,8 +182,7 @@ impl StatusReader {
             self.trailer(name, value);
         }
         let Some(status) = self.code.map(http_status) else { return Verdict::Keep };
-        match if self.is_problem { status.into() } else { classify(status) } {
-            Verdict::Release if self.is_problem && !self.is_conflict => config.ambiguous_failure_verdict(),
+        match if self.is_problem { config.problem_verdict(status) } else { classify(status) } {
             // A handler that has sent a message has done some work, so the side effect may have happened despite the
             // error status.
             Verdict::Reject | Verdict::Release if self.has_message => config.ambiguous_failure_verdict(),

@@ -15,7 +15,6 @@ use serde_json::json;
 
 use crate::body::BoxError;
 use crate::timeout;
-use crate::verdict::{FromProblem, Verdict};
 
 /// An error response in the `application/problem+json` format of [RFC 9457](https://www.rfc-editor.org/rfc/rfc9457).
 ///
@@ -35,10 +34,9 @@ use crate::verdict::{FromProblem, Verdict};
 /// }
 /// ```
 ///
-/// On an [`at_most_once`](idem_core::Policy::at_most_once) route, a handler's `conflict`, `mismatch` or `invalid_key`
-/// problem leaves the route's key free, like other 4xx responses, so **add [`Verdict::Unknown`] to the response if the
-/// handler has had its side effect**. Any other problem blocks the key. If the handler had no side effect before the
-/// nested call failed, add [`Verdict::Reject`] instead.
+/// On an [`at_most_once`](idem_core::Policy::at_most_once) route, a handler's problem blocks the route's key, because
+/// the handler may have had its side effect before the nested call failed. If it had none, add
+/// [`Verdict::Reject`](crate::Verdict::Reject) to the response.
 ///
 /// To respond in another format, use [`render_errors`](crate::IdempotencyLayer::render_errors).
 ///
@@ -91,6 +89,11 @@ pub struct Problem {
     retry_after: Option<Duration>,
     cause: Option<Arc<AssertUnwindSafe<BoxError>>>,
 }
+
+/// Marks a response that was rendered from a problem. Its extensions have no [`Verdict`](crate::Verdict) unless the
+/// handler adds one.
+#[derive(Clone)]
+pub(crate) struct FromProblem(pub(crate) Problem);
 
 const DOCUMENTATION: &str = "https://docs.rs/idem-http/latest/idem_http/struct.Problem.html";
 const RETRY: &str = "An earlier attempt may have been processed. Retry with the same idempotency key.";
@@ -213,7 +216,7 @@ impl Problem {
 
     /// Renders the problem, for servers other than axum and tonic.
     ///
-    /// The response carries a [`Verdict`] that prevents the layer from storing it.
+    /// The layer does not store this response, unless you add [`Verdict::Keep`](crate::Verdict::Keep) to it.
     #[must_use]
     pub fn response(&self) -> Response<Bytes> {
         let body = json!({
@@ -230,14 +233,9 @@ impl Problem {
         self.annotate(response)
     }
 
-    /// Adds the verdict and the headers that every response for this problem needs, including a custom one.
+    /// Adds the marker and the headers that every response for this problem needs, including a custom one.
     pub(crate) fn annotate<B>(&self, mut response: Response<B>) -> Response<B> {
-        response.extensions_mut().insert(Verdict::from(self.status));
-        // Under `at_most_once`, `FromProblem` turns a `Release` into `Unknown`, which blocks the key. Don't mark a
-        // conflict, because it asks the client to retry.
-        if self.code != ErrorKind::InFlight.as_str() {
-            response.extensions_mut().insert(FromProblem);
-        }
+        response.extensions_mut().insert(FromProblem(self.clone()));
         let headers = response.headers_mut();
         headers.entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
         if let Some(after) = self.retry_after {

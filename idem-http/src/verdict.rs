@@ -12,16 +12,16 @@ use http::StatusCode;
 /// | 307, 308, and 4xx except 408 and 409 | [`Reject`](Self::Reject) | runs | runs, if every earlier attempt was rejected |
 /// | 408, 409, 5xx, or an `Err` of the inner tower service | [`Release`](Self::Release) | runs | gets 422 |
 ///
-/// Under [`at_most_once`](idem_core::Policy::at_most_once), a 408, a 5xx or an `Err` is [`Unknown`](Self::Unknown)
-/// instead, so duplicates get 409. Under [`OnCrash::Refuse`](idem_core::OnCrash::Refuse) alone, only a
-/// [timeout](crate#timeouts-and-disconnects) is.
+/// Under [`at_most_once`](idem_core::Policy::at_most_once), a 408, a 5xx, an `Err` or a [`Problem`](crate::Problem) is
+/// [`Unknown`](Self::Unknown) instead, so duplicates get 409. Under [`OnCrash::Refuse`](idem_core::OnCrash::Refuse)
+/// alone, only a [timeout](crate#timeouts-and-disconnects) is.
 ///
 /// # Overriding the default
 ///
 /// [`IdempotencyLayer::verdict`](crate::IdempotencyLayer::verdict) replaces these defaults for a layer, and a verdict
 /// in a response's extensions overrides both. **A handler that returns an error after its side effect must set one**,
-/// or a duplicate repeats the side effect. `at_most_once` makes that unnecessary for a 5xx, but not for a 4xx, 307
-/// or 308. With axum:
+/// or a duplicate repeats the side effect. `at_most_once` makes that unnecessary for a 5xx or a `Problem`, but not for
+/// another 4xx, a 307 or a 308. With axum:
 ///
 /// ```
 /// use axum::Extension;
@@ -45,12 +45,6 @@ pub enum Verdict {
     /// [`Engine::resolve`](idem_core::Engine::resolve), for example with a [`KeptResponse`](crate::KeptResponse).
     Unknown,
 }
-
-/// Marks a response that was rendered from a [`Problem`](crate::Problem). A problem's verdict only describes the idem
-/// call that failed, and the handler may have had a side effect before that call. Under `at_most_once`, the `Release`
-/// of a marked response therefore becomes `Unknown`.
-#[derive(Clone, Copy)]
-pub(crate) struct FromProblem;
 
 impl From<StatusCode> for Verdict {
     fn from(status: StatusCode) -> Self {

@@ -21,9 +21,10 @@ use send_wrapper::SendWrapper;
 
 use crate::body::{Body, BoxError};
 use crate::nesting::Protection;
+use crate::problem::FromProblem;
 use crate::request::Pattern;
 use crate::stream_failed::StreamFailed;
-use crate::verdict::{FromProblem, Verdict};
+use crate::verdict::Verdict;
 
 pub(super) fn request_head(request: &ServiceRequest) -> Result<Parts, http::Error> {
     let version = match request.version() {
@@ -77,8 +78,8 @@ pub(super) fn from_response(
     if let Some(&verdict) = head.extensions().get::<Verdict>() {
         copy.extensions_mut().insert(verdict);
     }
-    if head.extensions().contains::<FromProblem>() {
-        copy.extensions_mut().insert(FromProblem);
+    if let Some(problem) = head.extensions().get::<FromProblem>() {
+        copy.extensions_mut().insert(problem.clone());
     }
     (copy, head.set_body(size))
 }
@@ -95,8 +96,8 @@ pub(super) fn to_response(copy: Response<Body>) -> HttpResponse {
     if let Some(&verdict) = parts.extensions.get::<Verdict>() {
         response.extensions_mut().insert(verdict);
     }
-    if parts.extensions.get::<FromProblem>().is_some() {
-        response.extensions_mut().insert(FromProblem);
+    if let Some(problem) = parts.extensions.get::<FromProblem>() {
+        response.extensions_mut().insert(problem.clone());
     }
     response
 }

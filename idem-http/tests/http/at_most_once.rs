@@ -61,12 +61,12 @@ async fn the_verdict_of_a_handler_prevails() {
 }
 
 #[tokio::test]
-async fn the_error_of_a_nested_call_blocks_the_key_unless_it_is_a_conflict_or_the_handler_rejects_it() {
+async fn the_error_of_a_nested_call_blocks_the_key_unless_the_handler_rejects_it() {
     let layer = || shared().policy(ONCE);
     let problem = |kind: ErrorKind| Problem::from(kind);
     assert_eq!(after(layer(), move || problem(ErrorKind::NotDurable).into_response(), "a").await, 409);
     assert_eq!(after(shared(), move || problem(ErrorKind::NotDurable).into_response(), "a").await, 200);
-    assert_eq!(after(layer(), move || problem(ErrorKind::InFlight).into_response(), "a").await, 200);
+    assert_eq!(after(layer(), move || problem(ErrorKind::InFlight).into_response(), "a").await, 409);
     assert_eq!(after(layer(), move || problem(ErrorKind::UnknownOutcome).into_response(), "a").await, 409);
     let rejected = move || (Extension(Verdict::Reject), problem(ErrorKind::NotDurable)).into_response();
     assert_eq!(after(layer(), rejected, "a").await, 200);
@@ -92,15 +92,18 @@ async fn a_grpc_server_error_blocks_the_key() {
 }
 
 #[tokio::test]
-async fn a_nested_unknown_outcome_blocks_a_grpc_key_and_a_conflict_does_not() {
-    let unknown =
-        shop(|run| if run == 1 { Err(Problem::from(ErrorKind::UnknownOutcome).into()) } else { Ok(String::new()) });
-    let conflict =
-        shop(|run| if run == 1 { Err(Problem::from(ErrorKind::InFlight).into()) } else { Ok(String::new()) });
-    for (shop, runs_again) in [(unknown, false), (conflict, true)] {
+async fn a_problem_blocks_a_grpc_key_and_a_plain_status_with_its_code_does_not() {
+    let cases = [
+        (shop(|_| Err(Problem::from(ErrorKind::UnknownOutcome).into())), Code::FailedPrecondition),
+        (shop(|_| Err(Problem::from(ErrorKind::InFlight).into())), Code::FailedPrecondition),
+        (shop(|_| Err(Problem::from(ErrorKind::Mismatch).into())), Code::FailedPrecondition),
+        (shop(|_| Err(Status::aborted("a conflict"))), Code::Aborted),
+        (shop(|_| Err(Status::invalid_argument("a mismatch"))), Code::InvalidArgument),
+    ];
+    for (shop, expected) in cases {
         let channel = connect(shop, shared().policy(ONCE)).await;
         order(&channel, 0).await.unwrap_err();
-        assert_eq!(order(&channel, 0).await.is_ok(), runs_again);
+        assert_eq!(order(&channel, 0).await.unwrap_err().code(), expected);
     }
 }
 

@@ -1,6 +1,7 @@
 //! One suite for the tower layer and the actix-web middleware, over real sockets.
 
 pub(crate) mod apps;
+mod problems;
 
 use std::time::Duration;
 

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::{BoxStream, StreamExt as _, iter};
-use idem::http::{IdempotencyLayer, StreamFailed, Verdict};
-use idem::{Attempt, idempotent};
+use idem::http::{IdempotencyLayer, Problem, StreamFailed, Verdict};
+use idem::{Attempt, ErrorKind, idempotent};
 
 use crate::support::{Service, Shop};
 
@@ -16,7 +16,28 @@ const EVENT_STREAM: (&str, &str) = ("content-type", "text/event-stream");
 struct Reply {
     status: u16,
     verdict: Option<Verdict>,
-    body: Result<Bytes, BoxStream<'static, Result<Bytes, StreamFailed>>>,
+    body: Content,
+}
+
+enum Content {
+    Full(Bytes),
+    Stream(BoxStream<'static, Result<Bytes, StreamFailed>>),
+    Problem(Problem),
+}
+
+/// Fails as a nested call does. The action is the problem's code, optionally followed by a dash and what the handler
+/// adds to it.
+fn problem(action: &str) -> Option<Reply> {
+    let (code, addition) = action.split_once('-').unwrap_or((action, ""));
+    let kinds = [ErrorKind::InFlight, ErrorKind::Mismatch, ErrorKind::InvalidKey, ErrorKind::ShutDown];
+    let problem = Problem::from(kinds.into_iter().find(|kind| kind.as_str() == code)?);
+    let verdict = match addition {
+        "reject" => Some(Verdict::Reject),
+        "release" => Some(Verdict::Release),
+        _ => None,
+    };
+    let status = addition.parse().unwrap_or(problem.status().as_u16());
+    Some(Reply { status, verdict, body: Content::Problem(problem) })
 }
 
 #[idempotent(name = "step", key = 1 + number)]
@@ -30,9 +51,9 @@ async fn pass_gate(shop: &Shop) {
 
 async fn act(shop: Shop, action: &str, attempt: Option<Attempt>, body: Bytes) -> Reply {
     let run = shop.run();
-    let text = |status, text: String| Reply { status, verdict: None, body: Ok(text.into()) };
+    let text = |status, text: String| Reply { status, verdict: None, body: Content::Full(text.into()) };
     match action {
-        "echo" => Reply { status: 201, verdict: None, body: Ok(body) },
+        "echo" => Reply { status: 201, verdict: None, body: Content::Full(body) },
         "declined" => Reply { verdict: Some(Verdict::Keep), ..text(402, run.to_string()) },
         "slow" => {
             pass_gate(&shop).await;
@@ -53,9 +74,9 @@ async fn act(shop: Shop, action: &str, attempt: Option<Attempt>, body: Bytes) ->
                     Ok(Bytes::from(chunk))
                 }
             });
-            Reply { status: 200, verdict: None, body: Err(chunks.boxed()) }
+            Reply { status: 200, verdict: None, body: Content::Stream(chunks.boxed()) }
         }
-        status => text(status.parse().expect("a status"), run.to_string()),
+        other => problem(other).unwrap_or_else(|| text(other.parse().expect("a status"), run.to_string())),
     }
 }
 
@@ -64,14 +85,18 @@ pub(crate) async fn axum(layers: Vec<IdempotencyLayer>) -> Service {
     use axum::extract::{DefaultBodyLimit, Path, Request, State};
     use axum::http::StatusCode;
     use axum::middleware::{Next, from_fn};
-    use axum::response::IntoResponse as _;
+    use axum::response::{IntoResponse as _, Response};
     use axum::{Extension, Router};
 
     let handler = async |State(shop), Path(action): Path<String>, extensions: http::Extensions, body| {
         let Reply { status, verdict, body } = act(shop, &action, extensions.get().cloned(), body).await;
         let headers = [("location", "/1"), ("set-cookie", "session=secret")];
         let content_type = action.ends_with("events").then_some([EVENT_STREAM]);
-        let body = body.map_or_else(Body::from_stream, Body::from);
+        let body = match body {
+            Content::Full(bytes) => Response::new(Body::from(bytes)),
+            Content::Stream(chunks) => Response::new(Body::from_stream(chunks)),
+            Content::Problem(problem) => problem.into_response(),
+        };
         (StatusCode::from_u16(status).expect("a status"), verdict.map(Extension), headers, content_type, body)
     };
     let timeout = from_fn(async |request: Request, next: Next| {
@@ -87,7 +112,7 @@ pub(crate) fn actix(layers: Vec<IdempotencyLayer>) -> Service {
     use actix_web::error::ErrorGatewayTimeout;
     use actix_web::http::StatusCode;
     use actix_web::middleware::Condition;
-    use actix_web::{App, HttpMessage as _, HttpRequest, HttpResponse, HttpServer, web};
+    use actix_web::{App, HttpMessage as _, HttpRequest, HttpResponse, HttpServer, ResponseError as _, web};
 
     use crate::support::Tenant;
 
@@ -101,18 +126,25 @@ pub(crate) fn actix(layers: Vec<IdempotencyLayer>) -> Service {
         let Reply { status, verdict, body } = act(Shop::clone(&shop), &action, attempt, body).await;
         // This panics unless the handler is still on its worker's `LocalSet`.
         actix_web::rt::spawn(async {});
-        let mut response = HttpResponse::build(StatusCode::from_u16(status).expect("a status"));
+        let status = StatusCode::from_u16(status).expect("a status");
+        let mut response = HttpResponse::build(status);
         response.insert_header(("location", "/1")).insert_header(("set-cookie", "session=secret"));
         if action.ends_with("events") {
             response.insert_header(EVENT_STREAM);
         }
+        let mut response = match body {
+            Content::Full(bytes) => response.body(bytes),
+            Content::Stream(chunks) => response.streaming(chunks),
+            Content::Problem(problem) => {
+                let mut response = problem.error_response();
+                *response.status_mut() = status;
+                response
+            }
+        };
         if let Some(verdict) = verdict {
             response.extensions_mut().insert(verdict);
         }
-        match body {
-            Ok(bytes) => response.body(bytes),
-            Err(chunks) => response.streaming(chunks),
-        }
+        response
     }
 
     let shop = Shop::new();

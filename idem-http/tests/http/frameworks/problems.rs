@@ -1,0 +1,50 @@
+//! The problems that a handler returns, and the problems of the webhook preset.
+
+use idem::Policy;
+use idem::http::IdempotencyLayer;
+
+use super::{on_each, plain};
+use crate::support::{Answer, Service, send};
+
+fn at_most_once(layer: IdempotencyLayer) -> Vec<IdempotencyLayer> {
+    vec![layer.policy(Policy::inherit().at_most_once())]
+}
+
+/// Sends `action` twice, and returns the second response and the number of runs.
+async fn retried(service: &Service, action: &str) -> (Answer, usize) {
+    let before = service.runs();
+    let request = || service.post(&format!("/shop/{action}"), action);
+    send(request()).await;
+    (send(request()).await, service.runs() - before)
+}
+
+#[tokio::test]
+async fn a_problem_blocks_the_key_under_at_most_once() {
+    on_each(at_most_once, async |service, _| {
+        for action in ["conflict", "mismatch", "invalid_key", "shut_down", "conflict-429"] {
+            let (retry, runs) = retried(&service, action).await;
+            assert_eq!((retry.problem(), runs), ((409, "unknown_outcome".to_owned()), 1), "{action}");
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_handlers_verdict_prevails_over_its_problem() {
+    on_each(at_most_once, async |service, _| {
+        for action in ["conflict-reject", "mismatch-reject", "shut_down-reject", "shut_down-release"] {
+            assert_eq!(retried(&service, action).await.1, 2, "{action}");
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_problem_allows_a_retry_by_default() {
+    on_each(plain, async |service, _| {
+        for action in ["conflict", "mismatch", "shut_down", "conflict-200"] {
+            assert_eq!(retried(&service, action).await.1, 2, "{action}");
+        }
+    })
+    .await;
+}
