@@ -39,7 +39,7 @@ pub(crate) struct Protection {
     /// Whether a claim that was handed over ends as a rejected attempt, instead of being withdrawn. Only [`compat`]
     /// sets it.
     counts_attempt: AtomicBool,
-    /// Whether the request has passed through an inner layer whose policy has `discard_result`.
+    /// Whether the request has passed through a layer that found no key, and that would not store its response here.
     is_secret: AtomicBool,
     /// Whether an inner layer has `store_event_streams`. It may leave the response to this layer.
     inner_stores_event_streams: AtomicBool,
@@ -50,6 +50,8 @@ pub(crate) struct Inner {
     /// The scopes of the enclosing layers' records, followed by this layer's own. A layer created with `shared` has an
     /// empty scope.
     scopes: Vec<String>,
+    /// Whether a layer between this one and the enclosing records would not store the response.
+    is_secret: bool,
     /// Set if the layer may have to continue a request in the enclosing layer's record.
     twin: Option<Twin>,
 }
@@ -62,6 +64,7 @@ impl Protection {
         inner: Option<Box<Inner>>,
         task: Option<task::Id>,
     ) -> Arc<Self> {
+        let is_secret = inner.as_ref().is_some_and(|inner| inner.is_secret);
         Arc::new(Self {
             config,
             withdrawal: Withdrawal::default(),
@@ -71,7 +74,7 @@ impl Protection {
             task,
             is_handed_over: AtomicBool::new(false),
             counts_attempt: AtomicBool::new(false),
-            is_secret: AtomicBool::new(false),
+            is_secret: AtomicBool::new(is_secret),
             inner_stores_event_streams: AtomicBool::new(false),
         })
     }
@@ -89,10 +92,11 @@ impl Protection {
         self.scopes().iter().any(|scope| !scope.is_empty())
     }
 
-    /// Notes that the request has passed through `inner` without a key. If `inner` discards responses, this layer must
-    /// not store the response either.
+    /// Notes that the request has passed through `inner` without a key. This layer must not store a response that
+    /// `inner` would discard, or would store for fewer clients or with fewer headers.
     pub(crate) fn pass_through(&self, inner: &Config) {
-        self.is_secret.fetch_or(inner.discards_response(), Relaxed);
+        let is_stricter = !inner.scopes_like(&self.config) || !inner.omits_like(&self.config);
+        self.is_secret.fetch_or(inner.discards_response() || is_stricter, Relaxed);
     }
 
     /// Whether the response must stay out of the record.
@@ -156,7 +160,7 @@ impl Protection {
         let twin = if is_twin { Twin::find(self, address, request).await? } else { None };
         self.withdrawal.complete().await;
         prepared.task = self.task;
-        Ok(Some(Inner { scopes, twin }.into()))
+        Ok(Some(Inner { scopes, is_secret: self.is_secret.load(Relaxed), twin }.into()))
     }
 
     /// Runs `handling` as this layer's attempt.

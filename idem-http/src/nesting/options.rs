@@ -20,6 +20,13 @@ impl Config {
             || stateless_type_id(self).is_some_and(|own| Some(own) == stateless_type_id(outer))
     }
 
+    /// Whether `outer` has every `omit_headers` function of this layer.
+    pub(super) fn omits_like(&self, outer: &Self) -> bool {
+        let outers = || outer.storage.iter().flat_map(|storage| &storage.omitted);
+        let mut own = self.storage.iter().flat_map(|storage| &storage.omitted);
+        own.all(|own| outers().any(|outer| Arc::ptr_eq(own, outer)))
+    }
+
     /// Whether this layer finds its store, name, scope and key as `outer` does.
     pub(super) fn locates_like(&self, outer: &Self) -> bool {
         self.engine.id() == outer.engine.id()

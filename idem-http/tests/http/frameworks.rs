@@ -1,14 +1,14 @@
 //! One suite for the tower layer and the actix-web middleware, over real sockets.
 
 pub(crate) mod apps;
+mod bypassed;
 mod problems;
 
 use std::time::Duration;
 
-use http::{HeaderName, Method};
 use idem::admin::Expected;
 use idem::call::Key;
-use idem::http::{Admission, IdempotencyLayer};
+use idem::http::IdempotencyLayer;
 use idem::store::protocol::InspectReply;
 use idem::{Engine, Identity, OnCrash, Policy};
 use serde_json::json;
@@ -361,25 +361,6 @@ async fn the_policy_of_a_clone_on_a_route_applies() {
         },
     )
     .await;
-}
-
-#[tokio::test]
-async fn an_outer_layer_does_not_store_what_an_inner_one_discards() {
-    let bypasses: [fn(IdempotencyLayer) -> IdempotencyLayer; 3] = [
-        |inner| inner.admit(|_, _| Admission::pass()),
-        |inner| inner.header(HeaderName::from_static("x-key")),
-        |inner| inner.methods([Method::PUT]),
-    ];
-    for bypass in bypasses {
-        on_each(
-            |outer| vec![bypass(outer.clone().policy(Policy::inherit().discard_result())), outer],
-            async |service, _| {
-                assert_eq!(ask(&service, "200").await.text(), "1");
-                ask(&service, "200").await.assert_problem(409, "result_not_kept");
-            },
-        )
-        .await;
-    }
 }
 
 #[tokio::test]

@@ -140,17 +140,17 @@ async fn shutdown_lets_a_disconnected_request_pass_an_inner_layer() {
 }
 
 #[tokio::test]
-async fn an_inner_layer_with_another_header_separates_users_only_if_it_requires_its_key() {
-    let send = async |app: &Router, user| call(app, post("/").header("tenant", "acme").header("user", user), "").await;
-    let nest = |configure: fn(IdempotencyLayer) -> IdempotencyLayer| {
+async fn no_user_gets_the_response_of_another_if_the_layer_that_separates_them_finds_no_key() {
+    let stacks: [fn(IdempotencyLayer, IdempotencyLayer) -> Router; 2] = [
+        |user, tenant| counter().layer(user).layer(tenant),
+        |user, tenant| counter().layer(tenant.clone().verdict(Into::into)).layer(user).layer(tenant),
+    ];
+    for stack in stacks {
         let engine = Engine::in_memory();
-        let inner = per("user", &engine).header(http::HeaderName::from_static("request-id"));
-        counter().layer(configure(inner)).layer(per("tenant", &engine))
-    };
-    let optional = nest(|inner| inner);
-    let required = nest(IdempotencyLayer::required);
-    for user in ["ann", "bob"] {
-        assert_eq!(send(&optional, user).await.text(), "1");
-        assert_eq!(send(&required, user).await.status, 400);
+        let app =
+            stack(per("user", &engine).header(http::HeaderName::from_static("request-id")), per("tenant", &engine));
+        let send = async |user| call(&app, post("/").header("tenant", "acme").header("user", user), "").await;
+        assert_eq!(send("ann").await.text(), "1");
+        send("bob").await.assert_problem(409, "result_not_kept");
     }
 }
