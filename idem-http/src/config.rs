@@ -54,7 +54,8 @@ pub(crate) struct Config {
     pub(crate) scope: Option<Arc<(Scope, Option<TypeId>)>>,
     pub(crate) name: Option<Cow<'static, str>>,
     pub(crate) header: Option<HeaderName>,
-    pub(crate) methods: Arc<[Method]>,
+    /// `None` unless `IdempotencyLayer::methods` was called.
+    pub(crate) methods: Option<Arc<[Method]>>,
     pub(crate) is_required: bool,
     pub(crate) key_checks: Vec<Predicate<str>>,
     pub(crate) admit: Option<Arc<Admit>>,
@@ -97,6 +98,18 @@ impl Config {
     /// Returns the engine for annotated functions that the handler calls, or `None` under `keep_current_engine`.
     pub(crate) fn handler_engine(&self) -> Option<&Engine> {
         (!self.keeps_engine).then_some(&self.engine)
+    }
+
+    /// Returns whether the layer protects a request with this method. `has_header` looks for a header of the request.
+    pub(crate) fn protects(&self, method: &str, has_header: impl FnMut(&HeaderName) -> bool) -> bool {
+        match (&self.methods, method) {
+            (Some(methods), _) => methods.iter().any(|listed| listed == method),
+            // If the method is not compared, a `DELETE` with the key of a `POST` would get its response and never run.
+            (None, "PUT" | "DELETE") => {
+                !self.is_webhook && self.comparison().covers_body() && self.headers().iter().any(has_header)
+            }
+            (None, _) => matches!(method, "POST" | "PATCH"),
+        }
     }
 
     pub(crate) fn discards_response(&self) -> bool {

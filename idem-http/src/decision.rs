@@ -28,7 +28,7 @@ pub(crate) struct Admitted {
 }
 
 pub(crate) fn decide(config: &Config, parts: &Parts) -> Decision {
-    let is_protected_method = config.methods.contains(&parts.method);
+    let is_protected_method = config.protects(parts.method.as_str(), |name| parts.headers.contains_key(name));
     let outer = Protection::enclosing(parts);
     let key =
         if is_protected_method { read_key(config, parts, outer).map_err(Refusal::from).transpose() } else { None };

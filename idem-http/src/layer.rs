@@ -91,8 +91,7 @@ impl IdempotencyLayer {
     /// protects, including duplicates. Its `Err` is sent to the client and is not stored.
     ///
     /// **The handler must always authenticate too.** Requests without a key skip `scope`. So do those with another
-    /// [method](Self::methods), such as `GET`, `PUT` and `DELETE` by default, even if the key is
-    /// [required](Self::required).
+    /// [method](Self::methods), such as `GET`, even if the key is [required](Self::required).
     ///
     /// ```
     /// use axum::{extract::FromRequestParts, response::IntoResponse};
@@ -171,7 +170,8 @@ impl IdempotencyLayer {
     /// Responds with 400 to requests without a key, even under [`Policy::run_without_key`].
     ///
     /// By default they run unprotected, and are counted with the outcome `without_key`. Under [`Policy::at_most_once`],
-    /// the key is required unless the policy also has `run_without_key`.
+    /// the key is required unless the policy also has `run_without_key`. A `PUT` or `DELETE` needs a key only if it is
+    /// listed in [`methods`](Self::methods).
     #[must_use]
     pub fn required(self) -> Self {
         self.with(|config| config.is_required = true)
@@ -265,10 +265,16 @@ impl IdempotencyLayer {
         self.with(|config| config.header = Some(header))
     }
 
-    /// Sets the methods to protect. The default is `POST` and `PATCH`. Other requests pass through.
+    /// Sets the methods to protect, instead of the default or an earlier list. Other requests pass through.
+    ///
+    /// The default is `POST` and `PATCH`, and a `PUT` or `DELETE` that has the key's [header](Self::header). Without that
+    /// header, those two pass through even if the key is [required](Self::required), so list them here to require it.
+    ///
+    /// A [`webhook`](Self::webhook) and a layer with [`compare_nothing`](Self::compare_nothing) ignore `PUT` and
+    /// `DELETE` by default. They don't compare the method, so a `DELETE` with the key of a `POST` would never run.
     #[must_use]
     pub fn methods(self, methods: impl IntoIterator<Item = Method>) -> Self {
-        self.with(|config| config.methods = methods.into_iter().collect())
+        self.with(|config| config.methods = Some(methods.into_iter().collect()))
     }
 
     /// Responds with 400 to keys for which `accepts` returns `false`, such as the `undefined` of a faulty JavaScript
@@ -601,7 +607,7 @@ impl IdempotencyLayer {
             scope,
             name: None,
             header: None,
-            methods: [Method::POST, Method::PATCH].into(),
+            methods: None,
             is_required: false,
             key_checks: Vec::new(),
             admit: None,

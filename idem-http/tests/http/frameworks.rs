@@ -2,6 +2,7 @@
 
 pub(crate) mod apps;
 mod bypassed;
+mod methods;
 mod problems;
 
 use std::time::Duration;
@@ -121,7 +122,7 @@ async fn admission_is_the_same() {
     on_each(plain, async |service, _| {
         send(service.post("/shop/200", "a,b")).await.assert_problem(400, "invalid_key");
         let url = format!("{}/shop/echo", service.url);
-        for request in [service.client.post(&url), service.client.put(&url).header("idempotency-key", "a,b")] {
+        for request in [service.client.post(&url), service.client.get(&url).header("idempotency-key", "a,b")] {
             assert_eq!(send(request.body("passed")).await.text(), "passed");
         }
     })

@@ -33,7 +33,7 @@ const LONG: &str = match std::str::from_utf8(&[b'a'; 256]) {
 /// `retryable`, or `None` if it is a response.
 type Row = (usize, Before, Method, Option<&'static str>, &'static str, u16, Option<bool>);
 
-const KEPT: [Row; 14] = [
+const KEPT: [Row; 12] = [
     (3, Nothing, Method::POST, None, "a", 400, Some(false)),
     (2, Nothing, Method::POST, Some(""), "a", 400, Some(false)),
     (2, Nothing, Method::POST, Some(LONG), "a", 400, Some(false)),
@@ -44,14 +44,13 @@ const KEPT: [Row; 14] = [
     (3, Running, Method::POST, KEY, "slow", 409, Some(true)),
     (2, NoStore, Method::POST, KEY, "a", 503, Some(true)),
     (1, Done, Method::GET, KEY, "", 200, None),
-    (1, Done, Method::PUT, KEY, "a", 200, None),
-    (1, Done, Method::DELETE, KEY, "", 200, None),
     (1, Nothing, Method::POST, KEY, "", 200, None),
     (1, Done, Method::PATCH, KEY, "a", 200, None),
 ];
 
 /// What idem does otherwise, and why.
-const DECLINED: [(usize, &str); 3] = [
+const DECLINED: [(usize, &str); 4] = [
+    (2, "a `PUT` or `DELETE` with a key runs again: its client has asked for it to run once"),
     (6, "a second key with an equal body is refused: to the IETF's draft they are two requests, and both run"),
     (7, "a problem has an `instance`: nothing could be looked up by it"),
     (2, "a problem shows the key: keys are secrets"),
@@ -61,7 +60,7 @@ const DECLINED: [(usize, &str); 3] = [
 fn each_scenario_is_in_the_table() {
     let kept: usize = KEPT.iter().map(|row| row.0).sum();
     let declined: usize = DECLINED.iter().map(|row| row.0).sum();
-    assert_eq!((kept, declined), (34, 15));
+    assert_eq!((kept, declined), (32, 17));
 }
 
 #[tokio::test]
