@@ -20,6 +20,7 @@ use crate::response::KeptResponse;
 /// What the layer needs to know about a request in order to respond.
 pub(crate) struct Client<'a> {
     grpc: Option<Protocol>,
+    is_webhook: bool,
     render: Option<&'a Render>,
     /// The request head. `None` once the handler has consumed the request, unless `render` needs a copy.
     request: Option<Cow<'a, Parts>>,
@@ -28,7 +29,12 @@ pub(crate) struct Client<'a> {
 impl<'a> Client<'a> {
     pub(crate) fn new(config: &'a Config, parts: &'a Parts) -> Self {
         let request = Some(Cow::Borrowed(parts));
-        Self { grpc: Protocol::from_headers(&parts.headers), render: config.render.as_deref(), request }
+        Self {
+            grpc: Protocol::from_headers(&parts.headers),
+            is_webhook: config.is_webhook,
+            render: config.render.as_deref(),
+            request,
+        }
     }
 
     /// Like `new`, but does not borrow `parts`, so that the request can be passed to the handler.
@@ -36,6 +42,7 @@ impl<'a> Client<'a> {
         let render = config.render.as_deref();
         Self {
             grpc: Protocol::from_headers(&parts.headers),
+            is_webhook: config.is_webhook,
             render,
             request: render.map(|_| Cow::Owned(parts.clone())),
         }
@@ -49,6 +56,8 @@ impl<'a> Client<'a> {
     }
 
     fn problem(&self, problem: &Problem) -> Response<Body> {
+        let for_webhook = if self.is_webhook { problem.for_webhook() } else { None };
+        let problem = for_webhook.as_ref().unwrap_or(problem);
         let custom = self.render.zip(self.request.as_deref()).map(|(render, parts)| render(problem.clone(), parts));
         match (custom, self.grpc) {
             (Some(response), Some(_)) if response.headers().contains_key(grpc::STATUS) => response,

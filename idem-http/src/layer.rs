@@ -217,6 +217,8 @@ impl IdempotencyLayer {
     /// - Each path and query is a separate endpoint, which handles a message once.
     /// - The body is not compared, because senders change timestamps between deliveries. As with
     ///   [`compare_nothing`](Self::compare_nothing), a large one is streamed.
+    /// - Every retryable [`Problem`], such as a conflict, has status 503 and `Retry-After`, because some senders take a
+    ///   4xx as final. That includes a problem that the handler returns, unless the handler replaces its status.
     /// - The retention is 30 days, or the engine's if that is longer.
     /// - If a message was handled but its response was erased, discarded or could not be stored, a duplicate gets an
     ///   empty 200 instead of [`result_not_kept`](Problem#result_not_kept), so that the sender stops retrying.

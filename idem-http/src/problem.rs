@@ -60,6 +60,8 @@ use crate::timeout;
 /// | <a id="unrecorded"></a><a id="undecodable"></a><a id="corrupt"></a>`unrecorded`, `undecodable`, `corrupt` | 500 | no | The response is unavailable |
 /// | <a id="no_engine"></a><a id="config"></a>`no_engine`, `config` | 500 | no | The service is misconfigured |
 ///
+/// Behind a [`webhook`](crate::IdempotencyLayer::webhook), every retryable problem has status 503.
+///
 /// # gRPC
 ///
 /// A gRPC client receives a problem as a status. With the `tonic` feature, a problem also converts into a
@@ -150,6 +152,15 @@ impl Problem {
             ..ErrorKind::InvalidKey.into()
         };
         problem.caused_by(error)
+    }
+
+    /// Gives a retryable problem status 503 and a delay, because some senders of webhooks take any 4xx as final.
+    pub(crate) fn for_webhook(&self) -> Option<Self> {
+        self.is_retryable.then(|| Self {
+            status: StatusCode::SERVICE_UNAVAILABLE,
+            retry_after: self.retry_after.or(Some(Duration::from_secs(1))),
+            ..self.clone()
+        })
     }
 
     pub(crate) fn caused_by(self, cause: BoxError) -> Self {

@@ -19,9 +19,9 @@ use crate::prepare::Prepared;
 use crate::recording::{Recorded, Unstored, record};
 use crate::relay::Relay;
 use crate::response::KeptResponse;
-use crate::timeout;
 use crate::upload::FailureFlag;
 use crate::verdict::Verdict;
+use crate::{timeout, webhook};
 
 pub(crate) type Reply<E> = Result<Response<Body>, E>;
 /// The inner service, boxed so that the code that serves a request is compiled once per error type.
@@ -112,7 +112,9 @@ pub(crate) fn handle<E>(
     if let Some(attempt) = Attempt::try_current() {
         request.extensions_mut().insert(attempt);
     }
-    on_engine(config.handler_engine(), handler(request))
+    let is_webhook = config.is_webhook;
+    let handling = on_engine(config.handler_engine(), handler(request));
+    handling.map_ok(move |response| if is_webhook { webhook::ask_for_redelivery(response) } else { response })
 }
 
 /// Decides whether the handler's reply is stored, and reads it if so.

@@ -3,8 +3,11 @@
 use std::time::Duration;
 
 use http::uri::PathAndQuery;
-use http::{HeaderName, Uri};
+use http::{HeaderName, Response, Uri, header};
 use idem_core::{Engine, Policy};
+
+use crate::body::Body;
+use crate::problem::FromProblem;
 
 /// The headers that carry the message ID. Standard Webhooks defines the first, and Svix sends the second.
 pub(crate) static HEADERS: [HeaderName; 2] =
@@ -15,6 +18,26 @@ const RETENTION: Duration = Duration::from_secs(30 * 86_400);
 
 pub(crate) fn policy(engine: &Engine, own: Option<Policy>) -> Policy {
     own.unwrap_or(Policy::inherit()).or_retention(RETENTION.max(engine.policy().get_retention()))
+}
+
+/// Marks a response of the handler whose head [`ask_for_redelivery`] has changed.
+#[derive(Clone)]
+pub(crate) struct Rewritten;
+
+/// Turns a handler's retryable problem into a 503, unless the handler has given it another status.
+pub(crate) fn ask_for_redelivery(response: Response<Body>) -> Response<Body> {
+    let original = response.extensions().get().filter(|FromProblem(problem)| problem.status() == response.status());
+    let Some(problem) = original.and_then(|FromProblem(problem)| problem.for_webhook()) else { return response };
+    let (rendered, body) = problem.response().into_parts();
+    let (mut parts, _) = response.into_parts();
+    // These describe the body that is replaced, which middleware inside the layer may have compressed.
+    for name in [header::CONTENT_ENCODING, header::CONTENT_LENGTH] {
+        parts.headers.remove(name);
+    }
+    parts.status = rendered.status;
+    parts.headers.insert(header::CONTENT_TYPE, rendered.headers[header::CONTENT_TYPE].clone());
+    parts.extensions.insert(Rewritten);
+    problem.annotate(Response::from_parts(parts, Body::full(body)))
 }
 
 /// Returns the key under which the [`webhook`](crate::IdempotencyLayer::webhook) preset stores the message `id`.

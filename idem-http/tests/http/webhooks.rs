@@ -7,9 +7,10 @@ use axum::routing::post;
 use http::request::Builder;
 use http::{HeaderName, Request};
 use idem::admin::{Expected, InspectReply, Status};
-use idem::http::{IdempotencyLayer, webhook_key};
-use idem::{Engine, Fallback, MemoryStore, OnConflict, OnCrash, OnOutage, Policy, RedisStore};
+use idem::http::{IdempotencyLayer, Problem, webhook_key};
+use idem::{Engine, ErrorKind, Fallback, MemoryStore, OnCrash, OnOutage, Policy, RedisStore};
 use tokio::time::sleep;
+use tower_http::compression::CompressionLayer;
 
 use crate::direct::{KEY, call, counter, shared};
 use crate::support::{LONG, engine, eventually, redis};
@@ -211,15 +212,26 @@ async fn only_run_unprotected_handles_events_during_an_outage_and_their_duplicat
 }
 
 #[tokio::test(start_paused = true)]
-async fn with_a_long_wait_a_delivery_takes_over_from_a_crashed_one_instead_of_getting_409() {
-    assert!(include_str!("../../../docs/webhooks.md").contains("`OnConflict::Wait`"));
+async fn a_delivery_after_a_crash_gets_503_until_it_can_take_over() {
     let layer = shared().name("hooks").webhook();
     let event = || Request::post("/").header("webhook-id", "evt_1");
     let crashing = Router::new().fallback(std::future::pending::<()>).layer(layer.clone().cancel_on_disconnect());
     tokio::time::timeout(Duration::from_secs(1), call(&crashing, event(), "")).await.unwrap_err();
     sleep(Duration::from_secs(20)).await;
 
-    call(&counter().layer(layer.clone()), event(), "").await.assert_problem(409, "conflict");
-    let waiting = layer.policy(Policy::inherit().on_conflict(OnConflict::Wait(Duration::from_secs(60))));
-    assert_eq!(call(&counter().layer(waiting), event(), "").await.text(), "1");
+    let app = counter().layer(layer);
+    let early = call(&app, event(), "").await;
+    early.assert_problem(503, "conflict");
+    assert!(early.header("retry-after").is_some());
+    sleep(Duration::from_secs(20)).await;
+    assert_eq!(call(&app, event(), "").await.text(), "1");
+}
+
+#[tokio::test]
+async fn a_compressed_problem_of_the_handler_is_replaced_with_its_headers() {
+    let conflict = crate::direct::app(|_| ([("retry-after", "7")], Problem::from(ErrorKind::InFlight)));
+    let app = conflict.layer(CompressionLayer::new()).layer(shared().webhook());
+    let answer = call(&app, delivery("/").header("accept-encoding", "gzip"), "").await;
+    answer.assert_problem(503, "conflict");
+    assert_eq!((answer.header("content-encoding"), answer.header("retry-after")), (None, Some("7")));
 }

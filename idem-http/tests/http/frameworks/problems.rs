@@ -48,3 +48,43 @@ async fn a_problem_allows_a_retry_by_default() {
     })
     .await;
 }
+
+fn webhook(layer: IdempotencyLayer) -> Vec<IdempotencyLayer> {
+    vec![layer.webhook()]
+}
+
+async fn deliver(service: &Service, action: &str) -> Answer {
+    send(service.post(&format!("/shop/{action}"), "k").header("webhook-id", "evt_1")).await
+}
+
+#[tokio::test]
+async fn a_webhook_responds_to_a_duplicate_in_flight_with_503() {
+    on_each(webhook, async |service, _| {
+        let (first, duplicate) = tokio::join!(deliver(&service, "slow"), async {
+            service.shop.begun(1).await;
+            let duplicate = deliver(&service, "slow").await;
+            service.shop.gate.add_permits(1);
+            duplicate
+        });
+        duplicate.assert_problem(503, "conflict");
+        assert_eq!((first.status, duplicate.header("retry-after").is_some(), service.runs()), (200, true, 1));
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_webhook_responds_to_a_retryable_problem_of_its_handler_with_503() {
+    on_each(webhook, async |service, _| {
+        for code in ["conflict", "conflict", "shut_down"] {
+            let answer = deliver(&service, code).await;
+            answer.assert_problem(503, code);
+            assert_eq!(answer.header("retry-after"), Some("1"));
+        }
+        assert_eq!(service.runs(), 3);
+        for (action, status) in [("409", 409), ("conflict-429", 429), ("mismatch", 422)] {
+            let answer = deliver(&service, action).await;
+            assert_eq!((answer.status, answer.header("retry-after")), (status, None), "{action}");
+        }
+    })
+    .await;
+}
