@@ -2,6 +2,7 @@
 
 pub(crate) mod apps;
 mod bypassed;
+mod lengths;
 mod methods;
 mod problems;
 

@@ -11,6 +11,8 @@ use crate::support::{Service, Shop};
 
 /// How long the outermost middleware waits for a request with the header `impatient`.
 const PATIENCE: Duration = Duration::from_millis(50);
+/// The actions that start with `short` or `stale` declare this length, and send less.
+const TEN_BYTES: (&str, &str) = ("content-length", "10");
 const EVENT_STREAM: (&str, &str) = ("content-type", "text/event-stream");
 
 struct Reply {
@@ -60,7 +62,14 @@ async fn act(shop: Shop, action: &str, attempt: Option<Attempt>, body: Bytes) ->
             let has_attempt = attempt.is_some_and(|attempt| attempt.identity() == Attempt::current().identity());
             text(200, format!("{run} {has_attempt} {:?}", step(7).await))
         }
-        "stream" | "events" | "cut-events" => {
+        "short-200" | "short-204" | "short-304" => {
+            let chunks = iter((action == "short-200").then(|| Ok(Bytes::from("01234"))));
+            Reply {
+                body: Content::Stream(chunks.boxed()),
+                ..text(action[6..].parse().expect("a status"), String::new())
+            }
+        }
+        "stream" | "short-stream" | "stale-stream" | "events" | "cut-events" => {
             let is_cut = action == "cut-events" && run == 1;
             let chunks = iter(["a", "", "b"]).then(move |chunk| {
                 let shop = shop.clone();
@@ -92,12 +101,13 @@ pub(crate) async fn axum(layers: Vec<IdempotencyLayer>) -> Service {
         let Reply { status, verdict, body } = act(shop, &action, extensions.get().cloned(), body).await;
         let headers = [("location", "/1"), ("set-cookie", "session=secret")];
         let content_type = action.ends_with("events").then_some([EVENT_STREAM]);
+        let length = action.starts_with("short").then_some([TEN_BYTES]);
         let body = match body {
             Content::Full(bytes) => Response::new(Body::from(bytes)),
             Content::Stream(chunks) => Response::new(Body::from_stream(chunks)),
             Content::Problem(problem) => problem.into_response(),
         };
-        (StatusCode::from_u16(status).expect("a status"), verdict.map(Extension), headers, content_type, body)
+        (StatusCode::from_u16(status).expect("a status"), verdict.map(Extension), headers, content_type, length, body)
     };
     let timeout = from_fn(async |request: Request, next: Next| {
         let limit = if request.headers().contains_key("impatient") { PATIENCE } else { Duration::MAX };
@@ -108,6 +118,7 @@ pub(crate) async fn axum(layers: Vec<IdempotencyLayer>) -> Service {
 }
 
 pub(crate) fn actix(layers: Vec<IdempotencyLayer>) -> Service {
+    use actix_web::body::{BodyStream, SizedStream};
     use actix_web::dev::Service as _;
     use actix_web::error::ErrorGatewayTimeout;
     use actix_web::http::StatusCode;
@@ -132,7 +143,16 @@ pub(crate) fn actix(layers: Vec<IdempotencyLayer>) -> Service {
         if action.ends_with("events") {
             response.insert_header(EVENT_STREAM);
         }
+        let declares_length = action.starts_with("short") || action.starts_with("stale");
+        if declares_length {
+            response.insert_header(TEN_BYTES);
+        }
         let mut response = match body {
+            Content::Stream(chunks) if action.starts_with("short") && status == StatusCode::OK => {
+                response.body(SizedStream::new(10, chunks))
+            }
+            // `Compress` also replaces a body with one of unknown size, and leaves its header.
+            Content::Stream(chunks) if declares_length => response.body(BodyStream::new(chunks)),
             Content::Full(bytes) => response.body(bytes),
             Content::Stream(chunks) => response.streaming(chunks),
             Content::Problem(problem) => {
