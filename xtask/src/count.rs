@@ -108,8 +108,7 @@ pub(crate) fn run(args: &Args) -> Result<ExitCode, Error> {
     };
     let rows = each_version("", "idem")
         .chain([("hand-written, Lua".to_owned(), current, "hand-written")])
-        .chain(each_version("HTTP, named, ", "named"))
-        .chain(each_version("HTTP, unnamed, ", "unnamed"))
+        .chain(each_version("HTTP, ", "named"))
         .chain([("HTTP, idempotent 2.0".to_owned(), bench::build_peer()?, "http")]);
 
     println!("| Instructions / allocations | First call | With 64 callers | Replay | With 64 callers |");

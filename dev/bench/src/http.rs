@@ -1,4 +1,4 @@
-//! Compares the HTTP layer, with and without a name, with the tower layer of the `idempotent` crate.
+//! Compares the HTTP layer with the tower layer of the `idempotent` crate.
 
 use std::fmt;
 
@@ -14,17 +14,14 @@ use crate::peer::{self, Peer};
 use crate::plan::Plan;
 use crate::route;
 
-/// One row per contender, starting with the named layer.
+/// One row per contender, starting with idem's layer.
 #[derive(Serialize)]
 pub(crate) struct Layers(Vec<Row>);
 
 pub(crate) fn measure(runtime: &Runtime, server: &RedisServer, plan: Plan) -> Result<Layers, Failure> {
     let engine = Engine::new(RedisStore::from_url(&server.url())?);
-    let with = |layer: IdempotencyLayer| Contender::Route(route::router(|route| route.layer(layer)));
-    let mut contenders = vec![
-        ("idem, named", with(IdempotencyLayer::shared(&engine).name("bench.charge"))),
-        ("idem, unnamed", with(IdempotencyLayer::shared(&engine))),
-    ];
+    let layer = IdempotencyLayer::shared(&engine).name("bench.charge");
+    let mut contenders = vec![("idem", Contender::Route(route::router(|route| route.layer(layer))))];
     contenders.extend(Peer::start(&server.url(), "http")?.map(|peer| (peer::NAME, Contender::Peer(peer))));
     compare(runtime, server, plan, contenders).map(Layers)
 }

@@ -265,7 +265,7 @@ async fn serve(args: &Args) -> Result<(), Error> {
     let router = |(phase, engine): (usize, &Engine)| {
         // With this policy, a 200 response means that the result is stored at the durability level.
         let layer = IdempotencyLayer::shared(engine).policy(engine.policy().on_unrecorded(OnUnrecorded::Fail));
-        let layer = if args.setup == Setup::Migration { layer.name(rollout::HTTP_NAMES[phase.min(1)]) } else { layer };
+        let layer = layer.name(rollout::HTTP_NAMES[if args.setup == Setup::Migration { phase.min(1) } else { 0 }]);
         Router::new().route("/charges", post(handle).layer(layer)).with_state(Arc::clone(&service))
     };
     let routers: Vec<Router> = engines.iter().enumerate().map(router).collect();

@@ -156,7 +156,7 @@ async fn a_running_attempt_is_only_freed_on_request() {
 #[tokio::test]
 async fn the_http_layer_replays_a_resolved_response() {
     let (_server, engine, shell) = redis();
-    let service = IdempotencyLayer::new(&engine, |_| Some("acme")).layer(service_fn(async |_| {
+    let service = IdempotencyLayer::new(&engine, |_| Some("acme")).name("http").layer(service_fn(async |_| {
         Ok::<_, Infallible>(Response::builder().status(504).extension(Verdict::Unknown).body(String::new()).unwrap())
     }));
     for (key, header, file, body, shown) in [

@@ -43,7 +43,7 @@ fn keys(shell: &Shell, filter: &str) -> String {
 }
 
 fn scoped(engine: &Engine, scope: &'static [&'static str]) -> IdempotencyLayer {
-    IdempotencyLayer::new(engine, move |_| Some(scope))
+    IdempotencyLayer::new(engine, move |_| Some(scope)).name("http")
 }
 
 async fn respond(_: Request<Body>) -> Result<Response<String>, Infallible> {
@@ -101,7 +101,7 @@ async fn the_recipe_erases_the_responses_of_nested_layers() {
         let stacks = [
             (scoped(engine, &["acme"]), scoped(engine, &["ann"]), 500),
             (scoped(engine, &["acme", "eu"]), scoped(engine, &["ann"]), 500),
-            (IdempotencyLayer::shared(engine), scoped(engine, &["acme", "ann"]), 500),
+            (IdempotencyLayer::shared(engine).name("http"), scoped(engine, &["acme", "ann"]), 500),
             (scoped(engine, &["acme2", "eu"]), scoped(engine, &["ann"]), 200),
             (scoped(engine, &["acme:eu"]), scoped(engine, &["ann"]), 200),
             (scoped(engine, &["other"]), scoped(engine, &["acme"]), 200),
@@ -239,7 +239,9 @@ async fn a_webhook_inside_another_layer_is_forgotten_by_its_id() {
 #[tokio::test]
 async fn a_webhook_is_forgotten_by_its_id_at_one_endpoint() {
     on_redis_and_postgres(async |engine, shell| {
-        for (layer, scope) in [(IdempotencyLayer::shared(engine), ""), (scoped(engine, &["acme"]), "--scope acme")] {
+        for (layer, scope) in
+            [(IdempotencyLayer::shared(engine).name("http"), ""), (scoped(engine, &["acme"]), "--scope acme")]
+        {
             let layer = layer.name("hooks").webhook();
             assert!(deliver(&layer, "/a", "evt:1").await);
             let fence = &shell.json(&format!("idem ls {scope} --key-prefix evt:1@"))[0]["fence"];

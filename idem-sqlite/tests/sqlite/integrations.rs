@@ -36,7 +36,8 @@ async fn a_route_runs_once_across_restarts() {
     let db = Db::new();
     for _ in 0..2 {
         let handler = post(async || format!("order {}", ORDERS.fetch_add(1, SeqCst)));
-        let router = Router::new().route("/orders", handler.layer(IdempotencyLayer::shared(&db.engine())));
+        let router =
+            Router::new().route("/orders", handler.layer(IdempotencyLayer::shared(&db.engine()).name("orders")));
         let request = Request::post("/orders").header("idempotency-key", "8e03978e-40d5-43e8-bc93-6894a57f9324");
         let response = router.oneshot(request.body(Body::empty()).unwrap()).await.unwrap();
         assert_eq!(to_bytes(response.into_body(), 1024).await.unwrap(), "order 0");

@@ -158,7 +158,7 @@ fn finds_a_router_that_keeps_its_downstream_key_in_memory() {
             let bank = bank.clone();
             let memory = Arc::new(OnceLock::new());
             let pay = move || async move { bank.book_once(&key(&memory), "charge").await };
-            Router::<()>::new().route("/", post(pay).layer(IdempotencyLayer::shared(engine)))
+            Router::<()>::new().route("/", post(pay).layer(IdempotencyLayer::shared(engine).name("pay")))
         });
         simulation.explore(
             async |(app, _)| {

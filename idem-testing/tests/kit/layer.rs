@@ -32,7 +32,7 @@ async fn exposes_a_route_without_the_idempotency_layer() {
         bank.book("charge").await;
         if bank.entries().len() == 1 { StatusCode::CREATED } else { StatusCode::CONFLICT }
     });
-    let protected = route.clone().layer(IdempotencyLayer::shared(&Engine::in_memory()));
+    let protected = route.clone().layer(IdempotencyLayer::shared(&Engine::in_memory()).name("pay"));
     for (route, charges, diverged) in [(route, 2, 1), (protected, 1, 0)] {
         let bank = Bank::default();
         let layer = DuplicateLayer::new().share(1.0);
@@ -100,7 +100,7 @@ async fn waits_for_a_protected_response_that_is_still_streaming() {
                 Ok::<_, Infallible>("receipt")
             }))
         });
-        let route = route.layer(IdempotencyLayer::shared(&Engine::in_memory()));
+        let route = route.layer(IdempotencyLayer::shared(&Engine::in_memory()).name("pay"));
         let bank = Bank::default();
         let layer = DuplicateLayer::new().share(1.0);
         let app = Router::new().route("/", route).layer(layer.clone()).with_state(bank.clone());

@@ -61,7 +61,12 @@ fn crashes_a_handler_behind_the_http_layer() {
     let simulation = Simulation::new(|engine| {
         let bank = Bank::default();
         let route = post(async |bank: axum::extract::State<Bank>| bank.book("charge").await);
-        (Router::new().route("/", route.layer(IdempotencyLayer::shared(engine))).with_state(bank.clone()), bank)
+        (
+            Router::new()
+                .route("/", route.layer(IdempotencyLayer::shared(engine).name("pay")))
+                .with_state(bank.clone()),
+            bank,
+        )
     });
     let request = || {
         http::Request::post("/")

@@ -184,7 +184,7 @@ async fn records_of_3193f33_keep_their_meaning() {
 #[tokio::test]
 async fn http_records_of_3193f33_replay() {
     let redis = RedisServer::start().expect("redis-server");
-    for engine in stores(&redis).map(|store| engine(store, None)) {
+    for engine in stores(&redis).map(|store| engine(store, Some(compat::names::renames()))) {
         check_calls(&redis, "3193f33/http", async || http::call_all(&engine).await).await;
         check_calls(&redis, "3193f33/layers", async || layers::call_all(&engine).await).await;
     }
@@ -239,7 +239,7 @@ async fn amended_and_discarded_records_of_37d4830_keep_their_meaning() {
 #[tokio::test]
 async fn http_records_of_37d4830_replay() {
     let redis = RedisServer::start().expect("redis-server");
-    for engine in stores(&redis).map(|store| engine(store, None)) {
+    for engine in stores(&redis).map(|store| engine(store, Some(compat::names::renames()))) {
         check_calls(&redis, "37d4830/http", async || http::call_all(&engine).await).await;
         check_calls(&redis, "37d4830/layers", async || layers::call_all(&engine).await).await;
         check_calls(&redis, "37d4830/options", async || options::call_all(&engine).await).await;
@@ -249,7 +249,7 @@ async fn http_records_of_37d4830_replay() {
 #[tokio::test]
 async fn webhook_and_actix_records_of_37d4830_replay() {
     let redis = RedisServer::start().expect("redis-server");
-    for engine in stores(&redis).map(|store| engine(store, None)) {
+    for engine in stores(&redis).map(|store| engine(store, Some(compat::names::renames()))) {
         check_calls(&redis, "37d4830/webhooks", async || webhooks::call_all(&engine).await).await;
         check_calls(&redis, "37d4830/actix", async || actix::call_all(&engine).await).await;
     }
@@ -308,7 +308,7 @@ async fn amended_and_discarded_records_of_0060c40_keep_their_meaning() {
 #[tokio::test]
 async fn http_records_of_0060c40_replay() {
     let redis = RedisServer::start().expect("redis-server");
-    for engine in stores(&redis).map(|store| engine(store, None)) {
+    for engine in stores(&redis).map(|store| engine(store, Some(compat::names::renames()))) {
         check_calls(&redis, "0060c40/http", async || http::call_all(&engine).await).await;
         check_calls(&redis, "0060c40/layers", async || layers::call_all(&engine).await).await;
         check_calls(&redis, "0060c40/options", async || options::call_all(&engine).await).await;
@@ -318,7 +318,7 @@ async fn http_records_of_0060c40_replay() {
 #[tokio::test]
 async fn webhook_and_actix_records_of_0060c40_replay() {
     let redis = RedisServer::start().expect("redis-server");
-    for engine in stores(&redis).map(|store| engine(store, None)) {
+    for engine in stores(&redis).map(|store| engine(store, Some(compat::names::renames()))) {
         check_calls(&redis, "0060c40/webhooks", async || webhooks::call_all(&engine).await).await;
         check_calls(&redis, "0060c40/actix", async || actix::call_all(&engine).await).await;
     }
@@ -392,7 +392,7 @@ async fn amended_and_discarded_records_of_99ffc32_keep_their_meaning() {
 #[tokio::test]
 async fn http_records_of_99ffc32_replay() {
     let redis = RedisServer::start().expect("redis-server");
-    for engine in stores(&redis).map(|store| engine(store, None)) {
+    for engine in stores(&redis).map(|store| engine(store, Some(compat::names::renames()))) {
         check_calls(&redis, "99ffc32/http", async || http::call_all(&engine).await).await;
         check_calls(&redis, "99ffc32/layers", async || layers::call_all(&engine).await).await;
         check_calls(&redis, "99ffc32/options", async || options::call_all(&engine).await).await;
@@ -402,7 +402,7 @@ async fn http_records_of_99ffc32_replay() {
 #[tokio::test]
 async fn webhook_and_actix_records_of_99ffc32_replay() {
     let redis = RedisServer::start().expect("redis-server");
-    for engine in stores(&redis).map(|store| engine(store, None)) {
+    for engine in stores(&redis).map(|store| engine(store, Some(compat::names::renames()))) {
         check_calls(&redis, "99ffc32/webhooks", async || webhooks::call_all(&engine).await).await;
         check_calls(&redis, "99ffc32/actix", async || actix::call_all(&engine).await).await;
     }

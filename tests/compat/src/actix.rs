@@ -6,6 +6,7 @@ use idem::http::IdempotencyLayer;
 use idem::{Engine, Policy};
 use tokio::task::LocalSet;
 
+use crate::names::UNROUTED;
 use crate::stack::scoped_by;
 
 /// One request for each form of route pattern.
@@ -45,10 +46,10 @@ pub async fn call_all(engine: &Engine) -> Vec<String> {
     let tenant = scoped_by(engine, "x-tenant");
     let stacks = [
         ("unnamed", tenant.clone(), None),
-        ("shared", IdempotencyLayer::shared(engine), None),
+        ("shared", IdempotencyLayer::shared(engine).name(UNROUTED), None),
         ("named", tenant.clone().name("orders"), None),
         ("compare-nothing", tenant.clone().compare_nothing(), None),
-        ("webhook", IdempotencyLayer::shared(engine).webhook(), None),
+        ("webhook", IdempotencyLayer::shared(engine).name(UNROUTED).webhook(), None),
         ("user-in-tenant", tenant.clone(), Some(scoped_by(engine, "x-user"))),
         ("clone-with-policy", tenant.clone(), Some(tenant.policy(Policy::inherit().max_result(1 << 16)))),
     ];

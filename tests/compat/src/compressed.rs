@@ -21,7 +21,9 @@ pub async fn call_all(engine: &Engine) -> Vec<String> {
     let value = call("value").run(async |_| Ok(text())).await;
     let error = call("error").run(async |_| Err::<(), _>(Failure::Declined(text()))).await;
 
-    let router = Router::new().route("/", post(async || text())).layer(IdempotencyLayer::shared(engine).policy(policy));
+    let router = Router::new()
+        .route("/", post(async || text()))
+        .layer(IdempotencyLayer::shared(engine).name("POST/").policy(policy));
     let request = Request::post("/").header("idempotency-key", "0123456789abcdef").body(Body::empty());
     let Ok(response) = router.oneshot(request.expect("a request")).await;
     let body = to_bytes(response.into_body(), usize::MAX).await.expect("a body");

@@ -4,6 +4,7 @@ use idem::call::Errors;
 use idem::http::IdempotencyLayer;
 use idem::{Engine, Policy};
 
+use crate::names::ORDERS;
 use crate::stack::{Placement, request, scoped_by, send};
 use crate::states::Failure;
 
@@ -19,12 +20,12 @@ pub async fn call_all(engine: &Engine) -> Vec<String> {
             other => format!("{key}: {other:?}"),
         });
     }
-    let tenant = scoped_by(engine, "x-tenant");
+    let tenant = scoped_by(engine, "x-tenant").name(ORDERS);
     for (case, header, layers) in [
         ("route", "idempotency-key", vec![tenant.clone().policy(policy)]),
         ("clone", "idempotency-key", vec![tenant.clone(), tenant.clone().policy(policy)]),
-        ("nested", "idempotency-key", vec![tenant, scoped_by(engine, "x-user").policy(policy)]),
-        ("webhook", "webhook-id", vec![IdempotencyLayer::shared(engine).webhook().policy(policy)]),
+        ("nested", "idempotency-key", vec![tenant, scoped_by(engine, "x-user").name(ORDERS).policy(policy)]),
+        ("webhook", "webhook-id", vec![IdempotencyLayer::shared(engine).name(ORDERS).webhook().policy(policy)]),
     ] {
         let request = request("/v1/orders/7").header(header, case);
         results.push(format!("{case}: {}", send(&layers, Placement::Routed, request).await));

@@ -7,6 +7,7 @@ use idem::http::IdempotencyLayer;
 use idem::{Attempt, Engine, Error, Identity, Policy, idempotent, with_engine};
 use tower::{Layer, ServiceExt};
 
+use crate::names::UNROUTED;
 use crate::stack::{request, scoped_by};
 
 fn derive() -> String {
@@ -41,19 +42,22 @@ async fn of_functions() -> Vec<String> {
 
 async fn of_routes(engine: &Engine) -> Vec<String> {
     let (tenant, mut keys) = (scoped_by(engine, "x-tenant"), Vec::new());
+    let shared = IdempotencyLayer::shared(engine).name(UNROUTED);
     for (case, outer, inner) in [
         ("tenant", tenant.clone(), None),
-        ("shared", IdempotencyLayer::shared(engine), None),
-        ("named", tenant.clone().name("orders"), None),
-        ("webhook", IdempotencyLayer::shared(engine).webhook(), None),
+        ("shared", shared.clone(), None),
+        ("named", tenant.clone(), None),
+        ("webhook", shared.webhook(), None),
         ("user-in-tenant", tenant.clone(), Some(scoped_by(engine, "x-user"))),
         ("clone-with-policy", tenant.clone(), Some(tenant.policy(Policy::inherit().max_result(4096)))),
     ] {
-        let route = inner.into_iter().fold(post(async || derive()), |route, layer| route.layer(layer));
+        // The key is derived from the name, so each layer has the one that its records were stored under.
+        let [routed, unrouted] = if case == "named" { ["orders"; 2] } else { ["POST/orders/*", UNROUTED] };
+        let route = inner.into_iter().fold(post(async || derive()), |route, layer| route.layer(layer.name(routed)));
         let router = Router::new().route("/orders/{id}", route);
-        let unrouted = Router::new().fallback_service(outer.layer(router.clone()));
-        for (case, router) in [(format!("{case}-routed"), router.layer(outer)), (format!("{case}-unrouted"), unrouted)]
-        {
+        let unrouted = Router::new().fallback_service(outer.clone().name(unrouted).layer(router.clone()));
+        let routed = router.layer(outer.name(routed));
+        for (case, router) in [(format!("{case}-routed"), routed), (format!("{case}-unrouted"), unrouted)] {
             let key = format!("0123456789-{case}");
             let request = request("/orders/7").header("idempotency-key", &key).header("webhook-id", &key);
             let Ok(response) = router.oneshot(request.body(Body::from("{}")).expect("a request")).await;

@@ -15,7 +15,7 @@ use crate::stack::{request, scoped_by};
 
 /// Returns stacks of layers, outermost first.
 fn stacks(engine: &Engine) -> Vec<(&'static str, Vec<IdempotencyLayer>)> {
-    let (tenant, user) = (scoped_by(engine, "x-tenant"), scoped_by(engine, "x-user"));
+    let [tenant, user] = ["x-tenant", "x-user"].map(|header| scoped_by(engine, header).name("POST/answers"));
     let storing = tenant.clone().store_event_streams();
     vec![
         ("stored", vec![storing.clone()]),

@@ -7,6 +7,8 @@ use idem::Engine;
 use idem::http::IdempotencyLayer;
 use tower::{Layer, ServiceExt};
 
+use crate::names::{ORDERS, UNROUTED};
+
 const REQUESTS: &[(&str, &[u8])] = &[
     ("application/json", br#"{"b": [1, 2.50, null], "a": "\u00e9", "big": 18446744073709551615}"#),
     ("Application/JSON; charset=UTF-8", b"{}"),
@@ -42,8 +44,9 @@ async fn echo(headers: axum::http::HeaderMap, body: Bytes) -> Response<Body> {
 /// Sends each request through a scoped layer inside a router and a shared layer around one, and describes the responses.
 pub async fn call_all(engine: &Engine) -> Vec<String> {
     let routes = Router::new().route("/orders/{id}", post(echo));
-    let inside = Router::new().nest("/v1", routes.clone().layer(IdempotencyLayer::new(engine, |_| Some(("eu", 7)))));
-    let around = IdempotencyLayer::shared(engine).layer(Router::new().nest("/v1", routes));
+    let inside = Router::new()
+        .nest("/v1", routes.clone().layer(IdempotencyLayer::new(engine, |_| Some(("eu", 7))).name(ORDERS)));
+    let around = IdempotencyLayer::shared(engine).name(UNROUTED).layer(Router::new().nest("/v1", routes));
     let large = format!("[{}1]", "1, ".repeat(30_000));
     let mut responses = Vec::new();
     let requests = REQUESTS.iter().map(|(content_type, body)| (*content_type, body.to_vec()));

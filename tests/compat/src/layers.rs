@@ -10,6 +10,8 @@ use idem::http::IdempotencyLayer;
 use idem::{Engine, Policy};
 use tower::{Layer, Service, ServiceExt};
 
+use crate::names::UNROUTED;
+
 async fn stamp() -> String {
     crate::keys::stamp().expect("a stamp").to_string()
 }
@@ -18,15 +20,22 @@ async fn stamp() -> String {
 fn stacks(engine: &Engine) -> Vec<(&'static str, Vec<IdempotencyLayer>)> {
     let by = |name| {
         IdempotencyLayer::new(engine, move |parts| Some(parts.headers.get::<&str>(name)?.to_str().ok()?.to_owned()))
+            .name(UNROUTED)
     };
     let outer = by("x-tenant");
-    let (tenant, user, shared) = (|| outer.clone(), || by("x-user"), || IdempotencyLayer::shared(engine));
+    let (tenant, user, shared) =
+        (|| outer.clone(), || by("x-user"), || IdempotencyLayer::shared(engine).name(UNROUTED));
     let policy = Policy::new().retention(Duration::from_secs(7 * 24 * 3600));
     vec![
         ("tenant", vec![tenant()]),
         ("shared", vec![shared()]),
         ("named", vec![tenant().name("orders")]),
-        ("async-scope", vec![IdempotencyLayer::with_async_scope(engine, async |_| Ok::<_, Response<Body>>(("eu", 7)))]),
+        (
+            "async-scope",
+            vec![
+                IdempotencyLayer::with_async_scope(engine, async |_| Ok::<_, Response<Body>>(("eu", 7))).name(UNROUTED),
+            ],
+        ),
         ("compare-headers", vec![tenant().compare_headers([HeaderName::from_static("x-user")])]),
         ("compare-with", vec![tenant().compare_with(|_, body| Some(body.len()))]),
         ("compare-nothing", vec![tenant().compare_nothing()]),

@@ -7,6 +7,8 @@ use idem::Engine;
 use idem::http::IdempotencyLayer;
 use tower::{Layer, ServiceExt};
 
+use crate::names::UNROUTED;
+
 /// Where the outermost layer is.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Placement {
@@ -19,6 +21,7 @@ pub(crate) enum Placement {
 /// Returns a layer whose scope is the value of a header.
 pub(crate) fn scoped_by(engine: &Engine, header: &'static str) -> IdempotencyLayer {
     IdempotencyLayer::new(engine, move |parts| Some(parts.headers.get(header)?.to_str().ok()?.to_owned()))
+        .name(UNROUTED)
 }
 
 /// Starts a request from user `ada` of tenant `acme`.

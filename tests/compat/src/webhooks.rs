@@ -4,11 +4,12 @@ use axum::http::HeaderName;
 use idem::Engine;
 use idem::http::IdempotencyLayer;
 
+use crate::names::UNROUTED;
 use crate::stack::{Placement, request, scoped_by, send};
 
 /// Delivers one message to two endpoints of each receiver, in both placements.
 pub async fn call_all(engine: &Engine) -> Vec<String> {
-    let (webhook, tenant) = (IdempotencyLayer::shared(engine).webhook(), scoped_by(engine, "x-tenant"));
+    let (webhook, tenant) = (IdempotencyLayer::shared(engine).name(UNROUTED).webhook(), scoped_by(engine, "x-tenant"));
     let receivers = [
         ("unnamed", "webhook-id", vec![webhook.clone()]),
         ("svix", "svix-id", vec![webhook.clone()]),

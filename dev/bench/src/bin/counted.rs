@@ -36,7 +36,7 @@ use load::{Round, Stop, drive};
 use outcome::Outcome;
 use side::Side;
 
-const USAGE: &str = "usage: counted URL idem|hand-written|named|unnamed first|replay CALLERS CALLS";
+const USAGE: &str = "usage: counted URL idem|hand-written|named first|replay CALLERS CALLS";
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Failure> {
@@ -59,7 +59,6 @@ async fn main() -> Result<(), Failure> {
         "idem" => call(Side::Idem, callers, stop, keys).await,
         "hand-written" => call(Side::Baseline(Baseline::connect(url, true).await?), callers, stop, keys).await,
         "named" => requests(IdempotencyLayer::shared(&engine).name("bench.charge")).await,
-        "unnamed" => requests(IdempotencyLayer::shared(&engine)).await,
         _ => Err(USAGE.into()),
     }?;
     recorder.run_upkeep();

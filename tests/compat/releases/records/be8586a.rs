@@ -35,7 +35,7 @@ async fn amended_and_discarded_records_of_be8586a_keep_their_meaning() {
 #[tokio::test]
 async fn http_records_of_be8586a_replay() {
     let redis = RedisServer::start().expect("redis-server");
-    for engine in stores(&redis).map(|store| engine(store, None)) {
+    for engine in stores(&redis).map(|store| engine(store, Some(compat::names::renames()))) {
         check_calls(&redis, "be8586a/http", async || http::call_all(&engine).await).await;
         check_calls(&redis, "be8586a/layers", async || layers::call_all(&engine).await).await;
         check_calls(&redis, "be8586a/options", async || options::call_all(&engine).await).await;
@@ -45,7 +45,7 @@ async fn http_records_of_be8586a_replay() {
 #[tokio::test]
 async fn webhook_and_actix_records_of_be8586a_replay() {
     let redis = RedisServer::start().expect("redis-server");
-    for engine in stores(&redis).map(|store| engine(store, None)) {
+    for engine in stores(&redis).map(|store| engine(store, Some(compat::names::renames()))) {
         check_calls(&redis, "be8586a/webhooks", async || webhooks::call_all(&engine).await).await;
         check_calls(&redis, "be8586a/actix", async || actix::call_all(&engine).await).await;
     }

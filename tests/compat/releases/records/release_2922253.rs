@@ -39,7 +39,7 @@ async fn records_of_2922253_keep_their_meaning() {
 #[tokio::test]
 async fn http_records_of_2922253_replay() {
     let redis = RedisServer::start().expect("redis-server");
-    for engine in stores(&redis).map(|store| engine(store, None)) {
+    for engine in stores(&redis).map(|store| engine(store, Some(compat::names::renames()))) {
         check_calls(&redis, "2922253/http", async || http::call_all(&engine).await).await;
         check_calls(&redis, "2922253/layers", async || layers::call_all(&engine).await).await;
         check_calls(&redis, "2922253/options", async || options::call_all(&engine).await).await;

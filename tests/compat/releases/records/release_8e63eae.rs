@@ -39,7 +39,7 @@ async fn records_of_8e63eae_keep_their_meaning() {
 #[tokio::test]
 async fn http_records_of_8e63eae_replay() {
     let redis = RedisServer::start().expect("redis-server");
-    for engine in stores(&redis).map(|store| engine(store, None)) {
+    for engine in stores(&redis).map(|store| engine(store, Some(compat::names::renames()))) {
         check_calls(&redis, "8e63eae/http", async || http::call_all(&engine).await).await;
         check_calls(&redis, "8e63eae/layers", async || layers::call_all(&engine).await).await;
         check_calls(&redis, "8e63eae/options", async || options::call_all(&engine).await).await;
