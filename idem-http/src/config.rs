@@ -84,8 +84,13 @@ pub(crate) struct Config {
 #[derive(Clone, Default)]
 pub(crate) struct Storage {
     pub(crate) policy: Option<Policy>,
-    pub(crate) verdict: Option<fn(StatusCode) -> Verdict>,
+    pub(crate) verdicts: Vec<fn(StatusCode) -> Verdict>,
     pub(crate) omitted: Vec<Predicate<HeaderName>>,
+}
+
+/// Adds the `later` policy to the `earlier` one, if there are both.
+pub(crate) fn combine(earlier: Option<Policy>, later: Option<Policy>) -> Option<Policy> {
+    earlier.into_iter().chain(later).reduce(|earlier, later| later.inherit_from(earlier))
 }
 
 impl Config {
@@ -135,7 +140,7 @@ impl Config {
 
     /// Classifies a response that has no verdict of its own.
     pub(crate) fn verdict(&self, status: StatusCode) -> Verdict {
-        match self.storage.as_ref().and_then(|storage| storage.verdict).unwrap_or(Verdict::from)(status) {
+        match Verdict::combined(self.storage.as_ref().map_or(&[], |storage| &storage.verdicts), status) {
             Verdict::Release | Verdict::Reject if timeout::is_status(status) && self.blocks_timeouts() => {
                 Verdict::Unknown
             }

@@ -17,7 +17,7 @@ use tower_layer::Layer;
 
 use crate::admission::Admission;
 use crate::body::{Body, BoxError};
-use crate::config::{Config, Scope, Storage, Warnings};
+use crate::config::{Config, Scope, Storage, Warnings, combine};
 use crate::fingerprint::{Comparison, Content};
 use crate::problem::Problem;
 use crate::service::Idempotency;
@@ -205,9 +205,7 @@ impl IdempotencyLayer {
     /// from a [`webhook`](Self::webhook).
     #[must_use]
     pub fn policy(self, policy: Policy) -> Self {
-        self.with_storage(|storage| {
-            storage.policy = Some(storage.policy.map_or(policy, |earlier| policy.inherit_from(earlier)));
-        })
+        self.with_storage(|storage| storage.policy = combine(storage.policy, Some(policy)))
     }
 
     /// Changes the defaults to suit a webhook receiver. Other options still apply, before or after this one.
@@ -253,8 +251,8 @@ impl IdempotencyLayer {
     /// unexpected queries there too. Otherwise anyone who has captured a delivery can run it again by adding a query.
     #[must_use]
     pub fn webhook(self) -> Self {
-        let engine = self.0.engine.clone();
-        let layer = self.with_storage(|storage| storage.policy = Some(webhook::policy(&engine, storage.policy)));
+        let preset = webhook::policy(&self.0.engine);
+        let layer = self.with_storage(|storage| storage.policy = combine(Some(preset), storage.policy));
         layer.with(|config| config.is_webhook = true)
     }
 }
@@ -359,9 +357,12 @@ impl IdempotencyLayer {
     /// Under [`OnCrash::Refuse`](idem_core::OnCrash::Refuse), a 408 or 504 blocks the key even if this function returns
     /// `Release` or `Reject`. Under [`Policy::at_most_once`], so does any 5xx for which it returns `Release`. To allow
     /// a retry, put the verdict in the response's extensions.
+    ///
+    /// A later function is added to the earlier ones, also on a clone or an inner layer. It prevails where it departs from
+    /// the default. Where it returns the default, an earlier verdict still applies if that lets fewer requests run.
     #[must_use]
     pub fn verdict(self, verdict: fn(StatusCode) -> Verdict) -> Self {
-        self.with_storage(|storage| storage.verdict = Some(verdict))
+        self.with_storage(|storage| storage.verdicts.push(verdict))
     }
 
     /// Omits the response headers and trailers for which `omits` returns `true` from records and replays.

@@ -46,6 +46,19 @@ pub enum Verdict {
     Unknown,
 }
 
+impl Verdict {
+    /// Classifies `status` with each of a layer's `functions` in turn. A function that returns the default may just not
+    /// cover this status, so it keeps an earlier verdict that lets fewer requests run.
+    pub(crate) fn combined(functions: &[fn(StatusCode) -> Self], status: StatusCode) -> Self {
+        let default = Self::from(status);
+        functions.iter().fold(default, |earlier, function| match (function(status), earlier) {
+            (later, _) if later != default => later,
+            (_, Self::Keep | Self::Unknown) | (Self::Reject, Self::Release) => earlier,
+            _ => default,
+        })
+    }
+}
+
 impl From<StatusCode> for Verdict {
     fn from(status: StatusCode) -> Self {
         match status {

@@ -16,8 +16,9 @@ pub(crate) static HEADERS: [HeaderName; 2] =
 /// Some senders retry for more than three days, and their operators can resend a message for weeks.
 const RETENTION: Duration = Duration::from_secs(30 * 86_400);
 
-pub(crate) fn policy(engine: &Engine, own: Option<Policy>) -> Policy {
-    own.unwrap_or(Policy::inherit()).or_retention(RETENTION.max(engine.policy().get_retention()))
+/// Returns the preset's policy, to which the layer's own policies are added.
+pub(crate) fn policy(engine: &Engine) -> Policy {
+    Policy::inherit().retention(RETENTION.max(engine.policy().get_retention()))
 }
 
 /// Marks a response of the handler whose head [`ask_for_redelivery`] has changed.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use idem_core::{OnConflict, OnOutage, Policy};
 
-use crate::config::{Config, Storage};
+use crate::config::{Config, Storage, combine};
 
 impl Config {
     /// Whether the key may be something other than the header's value.
@@ -43,16 +43,10 @@ impl Config {
     /// Combines these options with those of an enclosing layer. Fails with the name of an option that cannot take
     /// effect because `outer` handles the request first.
     pub(super) fn merge_with_outer(&self, outer: &Self) -> Result<Self, &'static str> {
-        let engine_policy = self.engine.policy();
         let storage = match (&self.storage, &outer.storage) {
             (Some(own), Some(outer)) if !Arc::ptr_eq(own, outer) => Some(Arc::new(Storage {
-                policy: own
-                    .policy
-                    .map(|own| {
-                        own.inherit_from(outer.policy.map_or(engine_policy, |outer| outer.inherit_from(engine_policy)))
-                    })
-                    .or(outer.policy),
-                verdict: own.verdict.or(outer.verdict),
+                policy: combine(outer.policy, own.policy),
+                verdicts: [&outer.verdicts[..], &own.verdicts[..]].concat(),
                 omitted: [&own.omitted[..], &outer.omitted[..]].concat(),
             })),
             (own, outer) => own.as_ref().or(outer.as_ref()).cloned(),

@@ -4,6 +4,7 @@ pub(crate) mod apps;
 mod bypassed;
 mod lengths;
 mod methods;
+mod policies;
 mod problems;
 
 use std::time::Duration;

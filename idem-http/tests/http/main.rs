@@ -24,7 +24,6 @@ mod limits;
 mod nesting;
 mod options;
 mod overload;
-mod policies;
 mod problems;
 mod properties;
 mod recipes;

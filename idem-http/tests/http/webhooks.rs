@@ -111,6 +111,8 @@ async fn only_an_explicit_retention_shortens_the_preset() {
         (shared().policy(refusing).webhook(), 30),
         (shared().webhook().policy(week), 7),
         (shared().policy(week).webhook(), 7),
+        (shared().policy(week).webhook().policy(Policy::inherit()), 7),
+        (IdempotencyLayer::shared(&lasting).webhook().policy(refusing), 90),
         (IdempotencyLayer::shared(&lasting).webhook(), 90),
     ] {
         let app = counter().layer(layer);
