@@ -12,18 +12,22 @@ use tower_layer::Stack;
 
 use crate::key::parse_key;
 use crate::layer::IdempotencyLayer;
+use crate::naming::HasName;
 use crate::problem::Problem;
 use crate::replay::REPLAYED;
 
 type IntoAxum = fn(Request<crate::Body>) -> Request<Body>;
 
-impl IdempotencyLayer {
+impl<N> IdempotencyLayer<N> {
     /// Forwards requests with axum's body type instead of [`Body`](crate::Body).
     ///
     /// Call this last if `axum::middleware::from_fn`, which accepts no other type, follows this layer in one
     /// `ServiceBuilder`. Separate calls to `Router::layer` don't need it.
     #[must_use]
-    pub fn for_axum(self) -> Stack<MapRequestLayer<IntoAxum>, Self> {
+    pub fn for_axum(self) -> Stack<MapRequestLayer<IntoAxum>, Self>
+    where
+        N: HasName,
+    {
         Stack::new(MapRequestLayer::new(|request| request.map(Body::new)), self)
     }
 }

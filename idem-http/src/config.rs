@@ -37,8 +37,7 @@ pub(crate) enum Scope {
 
 /// The warnings that a layer and its clones have logged.
 pub(crate) struct Warnings {
-    pub(crate) unnamed: Once,
-    pub(crate) overrides: [Once; 5],
+    pub(crate) overrides: [Once; 4],
     pub(crate) hung: Throttle,
     pub(crate) unread_failure: Throttle,
     pub(crate) large_request: Throttle,
@@ -52,7 +51,8 @@ pub(crate) struct Config {
     /// `None` if all clients share their keys. A scope function that captures nothing is stored with its `TypeId`,
     /// which lets nested layers recognize that they use the same function.
     pub(crate) scope: Option<Arc<(Scope, Option<TypeId>)>>,
-    pub(crate) name: Option<Cow<'static, str>>,
+    /// Empty until the layer is named, which it must be before it is applied.
+    pub(crate) name: Cow<'static, str>,
     pub(crate) header: Option<HeaderName>,
     /// `None` unless `IdempotencyLayer::methods` was called.
     pub(crate) methods: Option<Arc<[Method]>>,
@@ -73,7 +73,6 @@ pub(crate) struct Config {
     pub(crate) route: Option<Arc<Route>>,
     pub(crate) replay_header: Option<(HeaderName, HeaderValue)>,
     pub(crate) task_locals: Vec<Arc<dyn TaskLocal>>,
-    pub(crate) overlaps: bool,
     pub(crate) cancels_on_disconnect: bool,
     pub(crate) keeps_engine: bool,
     /// Not in `storage`, which would move an inner layer's responses to a record that older processes don't read.

@@ -9,7 +9,6 @@ use crate::config::Config;
 use crate::key::parse_key;
 use crate::nesting::Protection;
 use crate::problem::Problem;
-use crate::request::Routing;
 use crate::webhook;
 
 const MIN_SHARED_KEY_LEN: usize = 16;
@@ -37,9 +36,7 @@ pub(crate) fn decide(config: &Config, parts: &Parts) -> Decision {
         None => Admission(key),
     };
     let key = match key {
-        Some(Ok(key)) if config.is_webhook => {
-            Some(Ok(webhook::delivery_key(key, Routing::new(config, parts).original_uri())))
-        }
+        Some(Ok(key)) if config.is_webhook => Some(Ok(webhook::delivery_key(key, config.uri(parts)))),
         None if !is_protected_method || outer.is_some() => {
             if let Some(outer) = outer {
                 outer.pass_through(config);

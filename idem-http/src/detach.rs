@@ -76,7 +76,7 @@ impl<E: Send + 'static> Drop for Detachable<E> {
 
 /// Finishes a request whose client has left, and warns if that takes long or fails.
 async fn watch<E>(request: Running<E>, config: Arc<Config>) {
-    let operation = config.name.as_deref();
+    let operation = &*config.name;
     let mut has_failed = pin!(request.map(|reply| reply.as_ref().is_some_and(is_failure)));
     let has_failed = match tokio::time::timeout(HUNG_AFTER, &mut has_failed).await {
         Ok(has_failed) => has_failed,

@@ -3,6 +3,7 @@
 use std::any::TypeId;
 use std::borrow::Cow;
 use std::fmt;
+use std::marker::PhantomData;
 use std::sync::{Arc, Once};
 
 use bytes::Bytes;
@@ -19,6 +20,7 @@ use crate::admission::Admission;
 use crate::body::{Body, BoxError};
 use crate::config::{Config, Scope, Storage, Warnings, combine};
 use crate::fingerprint::{Comparison, Content};
+use crate::naming::{HasName, NameRequiredSeeChangelog, Named};
 use crate::problem::Problem;
 use crate::service::Idempotency;
 use crate::verdict::Verdict;
@@ -28,6 +30,7 @@ use crate::webhook;
 ///
 /// Create a layer with [`new`](Self::new), and [name](Self::name) it. Most routes need no other options than
 /// [`required`](Self::required) and [`policy`](Self::policy). Clones share the engine and start with the same options.
+/// The type parameter only tracks whether the layer has a name, so `IdempotencyLayer` alone means one that has.
 ///
 /// Give each route one layer. On axum, apply it with `route_layer`, so that requests which match no route create no
 /// records. The [module documentation](crate) has an example, and explains the
@@ -45,14 +48,14 @@ use crate::webhook;
 /// text without commas and quotes. Use [`validate_key`](Self::validate_key) to require a format,
 /// [`header`](Self::header) to read another header, and [`admit`](Self::admit) for any other rule.
 #[derive(Clone)]
-pub struct IdempotencyLayer(pub(crate) Arc<Config>);
+pub struct IdempotencyLayer<N = Named>(pub(crate) Arc<Config>, PhantomData<N>);
 
 fn stateless_type_id<F: 'static>(_: &F) -> Option<TypeId> {
     (size_of::<F>() == 0).then(TypeId::of::<F>)
 }
 
 /// # Creating a layer
-impl IdempotencyLayer {
+impl IdempotencyLayer<NameRequiredSeeChangelog> {
     /// Creates a layer whose keys are scoped to a client, so that no client can get another's response.
     ///
     /// `scope` returns the account or tenant, usually from an extension that authentication middleware has inserted. If
@@ -134,37 +137,32 @@ impl IdempotencyLayer {
 }
 
 /// # Common options
-impl IdempotencyLayer {
-    /// Sets the operation name. Records are stored under it, so name every layer and keep the name stable.
+impl<N> IdempotencyLayer<N> {
+    /// Sets the operation name, instead of an earlier one. Records are stored under it, so keep it stable, or migrate to a
+    /// new one with [`Fallback::renamed`](idem_core::Fallback::renamed).
     ///
     /// Several routes can share a name. A key that is reused on another of them then fails with 422, because the path
     /// differs.
     ///
-    /// # The default name
+    /// ```
+    /// # use {axum::Router, idem::{Engine, http::IdempotencyLayer}};
+    /// let layer = IdempotencyLayer::shared(&Engine::in_memory()).required();
+    /// let app: Router = Router::new().layer(layer.name("api"));
+    /// ```
     ///
-    /// An unnamed layer logs a warning once, and derives its name from the method and the route, such as
-    /// `POST/orders/*/capture`. If a change to the router changes that name, retries run again. On actix-web, even
-    /// adding a route can do so, because middleware on the `App` matches patterns without their methods: adding
-    /// `GET /orders/{id}` can rename `POST /orders/import`.
+    /// A layer without a name cannot be applied:
     ///
-    /// | An unnamed layer that | Stores new keys under | Also looks under |
-    /// |---|---|---|
-    /// | sees a route, and has the `axum` feature, has [`route`](Self::route) or runs on actix-web | the route | `http` |
-    /// | sees a route but has none of those, or has [`overlap`](Self::overlap) | `http` | the route |
-    /// | sees no route, as around a whole `Router` or a `nest_service` | `http` | nothing |
+    /// ```compile_fail,E0277
+    /// # use {axum::Router, idem::{Engine, http::IdempotencyLayer}};
+    /// let layer = IdempotencyLayer::shared(&Engine::in_memory()).required();
+    /// let app: Router = Router::new().layer(layer);
+    /// ```
     ///
-    /// A layer that sees a route also looks under that route with a trailing slash, which `nest_service` adds. A first
-    /// request reads each additional name twice, so an unnamed layer takes more round trips than a named one.
-    ///
-    /// # Naming a deployed layer
-    ///
-    /// To keep the existing records, give each route the name that it has now, as in `.name("POST/orders/*/capture")`,
-    /// or use `.name("http")` if the layer stores its keys there. Any other name needs a migration with
-    /// [`Fallback::renamed`](idem_core::Fallback::renamed). To give several routes one name, see
-    /// [`overlap`](Self::overlap).
+    /// **If the layer is deployed without a name, a wrong one makes retries run again.** The entry for 0.2.0 in idem's
+    /// changelog says which name keeps its records.
     #[must_use]
-    pub fn name(self, name: impl Into<Cow<'static, str>>) -> Self {
-        self.with(|config| config.name = Some(name.into()))
+    pub fn name(self, name: impl Into<Cow<'static, str>>) -> IdempotencyLayer {
+        IdempotencyLayer(self.with(|config| config.name = name.into()).0, PhantomData)
     }
 
     /// Responds with 400 to requests without a key, even under [`Policy::run_without_key`].
@@ -258,7 +256,7 @@ impl IdempotencyLayer {
 }
 
 /// # Accepting requests
-impl IdempotencyLayer {
+impl<N> IdempotencyLayer<N> {
     /// Sets the header that carries the key. The default is `Idempotency-Key`.
     #[must_use]
     pub fn header(self, header: HeaderName) -> Self {
@@ -340,7 +338,7 @@ impl IdempotencyLayer {
 }
 
 /// # Storing and sending responses
-impl IdempotencyLayer {
+impl<N> IdempotencyLayer<N> {
     /// Classifies responses that carry no [`Verdict`] of their own. A gRPC status is passed as its
     /// [HTTP equivalent](crate#grpc).
     ///
@@ -447,7 +445,7 @@ impl IdempotencyLayer {
 }
 
 /// # Comparing requests
-impl IdempotencyLayer {
+impl<N> IdempotencyLayer<N> {
     /// Adds request headers to the [comparison](crate#comparing-requests), so that a duplicate with other values fails
     /// with 422.
     ///
@@ -493,6 +491,9 @@ impl IdempotencyLayer {
 
     /// Treats all requests with the same operation name, scope and key as duplicates, even if their paths differ.
     ///
+    /// **Give each route a [name](Self::name) of its own**, or a key that is reused on another route gets the first
+    /// route's response.
+    ///
     /// Only [`compare_headers`](Self::compare_headers) still applies. This replaces
     /// [`compare_with`](Self::compare_with).
     ///
@@ -506,7 +507,7 @@ impl IdempotencyLayer {
 }
 
 /// # Running the handler
-impl IdempotencyLayer {
+impl<N> IdempotencyLayer<N> {
     /// Cancels the handler when the client disconnects or an outer timeout expires, as happens without the layer.
     ///
     /// This counts as a crash: duplicates get 409 until the lease expires, and then [`Policy::on_crash`] applies. By
@@ -544,12 +545,12 @@ impl IdempotencyLayer {
     }
 }
 
-/// # Other routers and changes of route
-impl IdempotencyLayer {
-    /// Supplies the matched route and the original URI, for routers other than axum 0.8 and actix-web.
+/// # Other routers
+impl<N> IdempotencyLayer<N> {
+    /// Supplies the original URI, for routers other than axum 0.8 and actix-web.
     ///
-    /// The route is a pattern such as `/orders/{id}` or `/orders/:id`. Never return the path, because the engine
-    /// retains every operation name. The URI includes any prefix that a nested router has stripped.
+    /// `find` returns the matched route and the URI with any prefix that a nested router has stripped. Only the URI
+    /// affects a record, so the route can be `None`.
     ///
     /// With this option, the layer also accepts a record that was fingerprinted without that prefix, as the layer may
     /// have stored one before you set the option. Don't use one [`name`](Self::name) for both `/a` and a nested `/b/a`,
@@ -557,58 +558,33 @@ impl IdempotencyLayer {
     ///
     /// # axum 0.7
     ///
-    /// **With axum 0.7, set this option even on a named layer.** Otherwise the layer sees only the stripped path, and
-    /// cannot distinguish nested routers.
+    /// **With axum 0.7, set this option.** Otherwise the layer sees only the stripped path, and cannot distinguish nested
+    /// routers.
     ///
     /// ```
     /// # use axum07 as axum;
-    /// use axum::extract::{MatchedPath, OriginalUri};
+    /// use axum::extract::OriginalUri;
     /// use idem::{Engine, http::IdempotencyLayer};
     ///
-    /// let layer = IdempotencyLayer::shared(&Engine::in_memory()).name("api").route(|request| {
-    ///     (request.extensions.get().map(MatchedPath::as_str), request.extensions.get().map(|OriginalUri(uri)| uri))
-    /// });
+    /// let layer = IdempotencyLayer::shared(&Engine::in_memory())
+    ///     .name("api")
+    ///     .route(|request| (None, request.extensions.get().map(|OriginalUri(uri)| uri)));
     /// ```
     ///
-    /// To add this in a rolling deploy, see [`overlap`](Self::overlap). After you upgrade to axum 0.8, keep it until
-    /// the records from before you added it have expired.
+    /// While you roll this option out, a process without it responds with 422 to a duplicate whose record has the prefix.
+    /// After you upgrade to axum 0.8, keep the option until the records from before you added it have expired.
     #[must_use]
     pub fn route(self, find: impl Fn(&Parts) -> (Option<&str>, Option<&Uri>) + Send + Sync + 'static) -> Self {
         self.with(|config| config.route = Some(Arc::new(find)))
     }
-
-    /// Stores new keys as if the layer could not see the matched route, but still finds the records that were stored
-    /// under the route.
-    ///
-    /// An instance that sees no route cannot find the records that are stored under a route's name, so some changes
-    /// need a transition. While this option is set, the default name is `http`, and new fingerprints ignore the URI
-    /// from [`route`](Self::route).
-    ///
-    /// # Adding a route
-    ///
-    /// Set this for the one deploy that adds `route` or moves the layer into a router, so that old instances find the
-    /// records of new ones. Remove it in a later deploy. The records that are written until then still don't
-    /// distinguish nested routers.
-    ///
-    /// # Removing a route
-    ///
-    /// Set this for one retention period before you move an unnamed layer out of a router, so that all of its records
-    /// are under `http`.
-    ///
-    /// Do the same before you give one name to a layer that serves several routes. Afterwards, name it `http`, or
-    /// migrate from `http` to the new name with [`Fallback::renamed`](idem_core::Fallback::renamed).
-    #[must_use]
-    pub fn overlap(self) -> Self {
-        self.with(|config| config.overlaps = true)
-    }
 }
 
-impl IdempotencyLayer {
+impl IdempotencyLayer<NameRequiredSeeChangelog> {
     fn with_scope(engine: &Engine, scope: Option<Arc<(Scope, Option<TypeId>)>>) -> Self {
-        Self(Arc::new(Config {
+        let config = Config {
             engine: engine.clone(),
             scope,
-            name: None,
+            name: Cow::Borrowed(""),
             header: None,
             methods: None,
             is_required: false,
@@ -618,8 +594,7 @@ impl IdempotencyLayer {
             is_actix: false,
             max_request: None,
             warnings: Arc::new(Warnings {
-                unnamed: Once::new(),
-                overrides: [const { Once::new() }; 5],
+                overrides: [const { Once::new() }; 4],
                 hung: Throttle::default(),
                 unread_failure: Throttle::default(),
                 large_request: Throttle::default(),
@@ -632,13 +607,15 @@ impl IdempotencyLayer {
             route: None,
             replay_header: None,
             task_locals: Vec::new(),
-            overlaps: false,
             cancels_on_disconnect: false,
             keeps_engine: false,
             stores_event_streams: false,
-        }))
+        };
+        Self(Arc::new(config), PhantomData)
     }
+}
 
+impl<N> IdempotencyLayer<N> {
     pub(crate) fn with(mut self, change: impl FnOnce(&mut Config)) -> Self {
         change(Arc::make_mut(&mut self.0));
         self
@@ -656,7 +633,7 @@ impl IdempotencyLayer {
     }
 }
 
-impl<S> Layer<S> for IdempotencyLayer {
+impl<S, N: HasName> Layer<S> for IdempotencyLayer<N> {
     type Service = Idempotency<S>;
 
     fn layer(&self, inner: S) -> Idempotency<S> {
@@ -664,7 +641,7 @@ impl<S> Layer<S> for IdempotencyLayer {
     }
 }
 
-impl fmt::Debug for IdempotencyLayer {
+impl<N> fmt::Debug for IdempotencyLayer<N> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
     }

@@ -143,15 +143,14 @@ impl Protection {
         // inner layer's scope alone. This is safe in two cases: the outer layer has no scope, or it has the same scope
         // but another name. In any other case, the record found there could belong to another outer scope or to the
         // outer layer itself.
-        let is_renamed = own.name.as_deref().is_some_and(|name| name != self.attempt.identity().name());
+        let is_renamed = own.name != self.config.name && own.name != self.attempt.identity().name();
         let was_alone = match &scopes[..] {
             [outer] if *outer == scope => is_renamed && own.scopes_like(&self.config),
             [outer] => outer.is_empty(),
             _ => false,
         };
         if was_alone && !is_twin {
-            let names = [Alias::default()].into_iter().chain(address.aliases.clone());
-            address.aliases.extend(names.map(|alias| alias.scope(address.operation.scope_key())));
+            address.aliases.push(Alias::default().scope(address.operation.scope_key()));
         }
         // A user ID may be unique only within its tenant, so the record's scope includes every enclosing scope.
         scopes.push(scope);

@@ -10,7 +10,6 @@ use crate::admission::Refusal;
 use crate::body::Body;
 use crate::config::{Config, Scope};
 use crate::problem::Problem;
-use crate::request::Routing;
 use crate::target::{Address, Received};
 use crate::upload::{Streamed, receive};
 
@@ -23,9 +22,8 @@ pub(crate) struct Prepared {
     pub(crate) task: Option<task::Id>,
 }
 
-pub(crate) fn operation(config: &Config, parts: &Parts) -> Operation {
-    let name = config.name.clone().unwrap_or_else(|| Routing::new(config, parts).default_name());
-    let operation = config.engine.operation(name);
+pub(crate) fn operation(config: &Config) -> Operation {
+    let operation = config.engine.operation(config.name.clone());
     if config.storage.is_some() { operation.policy(config.policy) } else { operation }
 }
 
@@ -40,7 +38,7 @@ pub(crate) async fn prepare(
         Err(refusal) => refusal,
     };
     if matches!(&refusal, Refusal::Problem(problem) if problem.code() == ErrorKind::InvalidKey.as_str()) {
-        operation(&request.config, &request.parts).count_invalid_header();
+        operation(&request.config).count_invalid_header();
     }
     Err((refusal, request))
 }
@@ -56,20 +54,19 @@ async fn read(
     let operation = scoped(&request.config, &request.parts).await?;
     let (body, streamed) = receive(&request.config, &request.parts, body).await?;
     request.body = body;
-    let routing = Routing::new(&request.config, &request.parts);
-    let digest = request.digest(routing.uri()).map_err(|error| {
+    let digest = request.digest(request.config.uri(&request.parts)).map_err(|error| {
         tracing::error!(%error, "the value returned by `compare_with` could not be serialized");
         Problem::from(ErrorKind::Config)
     })?;
-    Ok((Address { operation, key, aliases: routing.aliases(), digest, outer_digest: None }, streamed))
+    Ok((Address { operation, key, aliases: Vec::new(), digest, outer_digest: None }, streamed))
 }
 
 /// Returns the request's operation with its scope.
 async fn scoped(config: &Config, parts: &Parts) -> Result<Operation, Refusal> {
     let operation = match config.scope.as_deref() {
-        None => return Ok(operation(config, parts)),
-        Some((Scope::Sync(apply), _)) => apply(parts, operation(config, parts)),
-        Some((Scope::Async(apply), _)) => apply(parts, operation(config, parts)).await.map_err(Refusal::Response)?,
+        None => return Ok(operation(config)),
+        Some((Scope::Sync(apply), _)) => apply(parts, operation(config)),
+        Some((Scope::Async(apply), _)) => apply(parts, operation(config)).await.map_err(Refusal::Response)?,
     };
     if operation.scope_key().is_some() {
         return Ok(operation);

@@ -25,7 +25,6 @@ use crate::detach::Detachable;
 use crate::nesting::{Inner, Protection};
 use crate::prepare::{self, Prepared, prepare};
 use crate::relay::catch_head;
-use crate::request::Routing;
 use crate::run::{Handler, Reply, handle, run};
 use crate::target::Received;
 
@@ -102,7 +101,7 @@ async fn serve_with_key<E: Send + 'static>(
 
 /// Runs the handler in place. The engine only counts the request and provides an unprotected `Attempt`.
 async fn serve_without_key<E>(config: Arc<Config>, handler: Handler<E>, parts: Parts, body: Body) -> Reply<E> {
-    let call = prepare::operation(&config, &parts).policy(config.policy.run_without_key()).key(&None::<String>);
+    let call = prepare::operation(&config).policy(config.policy.run_without_key()).key(&None::<String>);
     let mut handling = pin!(async { handle(&config, handler, Request::from_parts(parts, body)).await });
     let mut reply = None;
     {
@@ -159,9 +158,6 @@ fn protect<E: Send + 'static>(
     handler: Handler<E>,
 ) -> impl Future<Output = Reply<E>> {
     let config = Arc::clone(&prepared.request.config);
-    if config.name.is_none() {
-        config.warnings.unnamed.call_once(|| Routing::new(&config, &prepared.request.parts).warn_unnamed());
-    }
     // Dropping `caller` before the response is ready tells the engine's admission control that the client gave up. With
     // `cancel_on_disconnect`, the cancelled call reports that itself, so use a guard that does nothing.
     let mut caller = if config.cancels_on_disconnect { Caller::default() } else { prepared.address.operation.caller() };

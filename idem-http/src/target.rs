@@ -10,7 +10,6 @@ use idem_core::{Call, Fingerprint, FingerprintError, Operation};
 use crate::body::{Body, Whole};
 use crate::config::Config;
 use crate::fingerprint::former;
-use crate::request::Routing;
 use crate::upload::{FailureFlag, Streamed};
 
 /// The locations of a record, and the request's fingerprint. New keys are claimed with the name and the scope of
@@ -70,12 +69,11 @@ impl Received {
 
 impl Former for Received {
     fn fingerprints(&self) -> Vec<Fingerprint> {
-        let routing = Routing::new(&self.config, &self.parts);
         // Release 0.1.1's fingerprint is lossy, but accepting it does not weaken the comparison for new records. It
         // hashes a map, whereas the current fingerprint hashes text, so the two never match.
         let former = |uri| former::fingerprint(&self.parts, uri, &self.body.as_ref()?.data);
-        let others = routing.other_uris().into_iter();
+        let others = self.config.other_uris(&self.parts).into_iter();
         let others = others.flat_map(|uri| [former(uri), self.digest(uri).ok().and_then(fingerprint)]);
-        [former(routing.uri())].into_iter().chain(others).flatten().collect()
+        [former(self.config.uri(&self.parts))].into_iter().chain(others).flatten().collect()
     }
 }

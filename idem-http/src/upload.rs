@@ -67,7 +67,7 @@ pub(crate) async fn receive(
     if config.max_request.is_some() || config.comparison().covers_body() {
         if config.warnings.large_request.is_due() {
             tracing::warn!(
-                layer = config.name.as_deref(),
+                layer = &*config.name,
                 limit = max,
                 "a request with an idempotency key got 413, because its body is too large to buffer; to accept it, \
                  raise the layer's `max_request`"

@@ -27,7 +27,6 @@ pub struct Alias {
     #[expect(clippy::option_option, reason = "an alias can keep, replace or remove the scope")]
     pub(super) scope: Option<Option<Key>>,
     pub(super) overlaps: bool,
-    pub(super) is_shared: bool,
 }
 
 impl Alias {
@@ -44,11 +43,6 @@ impl Alias {
     /// Claims new keys under this alias, like [`Fallback::overlap`](crate::Fallback::overlap).
     pub fn overlap(self) -> Self {
         Self { overlaps: true, ..self }
-    }
-
-    /// Ignores a record with a different fingerprint, because unrelated calls use this location too.
-    pub fn shared(self) -> Self {
-        Self { is_shared: true, ..self }
     }
 }
 

@@ -16,8 +16,6 @@ pub(super) struct Location {
     pub(super) identity: Identity,
     /// Records with this fencing token or a higher one are ignored.
     pub(super) cutoff: Option<Fence>,
-    /// Whether a record with a different fingerprint is ignored.
-    pub(super) is_shared: bool,
 }
 
 /// Every location and fingerprint that a call's record may have.
@@ -55,19 +53,13 @@ impl Locations {
                 } else {
                     Identity::new(place.name, scope, call.key)
                 };
-                let location = Location {
-                    engine: place.engine.cloned(),
-                    identity,
-                    cutoff: place.cutoff,
-                    is_shared: alias.is_shared,
-                };
+                let location = Location { engine: place.engine.cloned(), identity, cutoff: place.cutoff };
                 let index = insert(&mut all, location);
                 if alias.overlaps && place.is_home {
                     home = index;
                 }
             }
         }
-        all[home].is_shared = false;
         Self { all, home, first_fingerprint }
     }
 }

@@ -22,7 +22,6 @@ use send_wrapper::SendWrapper;
 use crate::body::{Body, BoxError};
 use crate::nesting::Protection;
 use crate::problem::FromProblem;
-use crate::request::Pattern;
 use crate::stream_failed::StreamFailed;
 use crate::verdict::Verdict;
 
@@ -35,13 +34,6 @@ pub(super) fn request_head(request: &ServiceRequest) -> Result<Parts, http::Erro
     let copy = Request::builder().method(request.method().as_str()).uri(request.uri().to_string()).version(version);
     let (mut parts, ()) = copy.body(())?.into_parts();
     parts.headers = from_headers(request.headers());
-    // Before routing, `match_pattern` looks up the path as it was sent, whereas the router percent-decodes it first.
-    // Look up the decoded path if the two differ, so that an escaped path gets the route that will handle it.
-    let decoded = || request.resource_map().match_pattern(request.match_info().as_str());
-    let is_escaped = request.match_info().as_str() != request.path() && !request.match_info().unprocessed().is_empty();
-    if let Some(pattern) = if is_escaped { decoded() } else { request.match_pattern().or_else(decoded) } {
-        parts.extensions.insert(Pattern(pattern));
-    }
     if let Some(protection) = request.extensions().get::<Arc<Protection>>() {
         parts.extensions.insert(Arc::clone(protection));
     }

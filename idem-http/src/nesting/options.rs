@@ -31,7 +31,7 @@ impl Config {
     pub(super) fn locates_like(&self, outer: &Self) -> bool {
         self.engine.id() == outer.engine.id()
             && self.headers() == outer.headers()
-            && (self.name.is_none() || self.name == outer.name)
+            && self.name == outer.name
             && self.scopes_like(outer)
     }
 
@@ -53,9 +53,8 @@ impl Config {
         };
         let Self { comparison, render, cancels_on_disconnect, keeps_engine, .. } = outer.clone();
         let route = self.route.as_ref().or(outer.route.as_ref()).cloned();
-        let overlaps = self.overlaps || outer.overlaps;
         let mut combined =
-            Self { storage, comparison, render, route, overlaps, cancels_on_disconnect, keeps_engine, ..self.clone() };
+            Self { storage, comparison, render, route, cancels_on_disconnect, keeps_engine, ..self.clone() };
         combined.replay_header = self.replay_header.as_ref().or(outer.replay_header.as_ref()).cloned();
         combined.task_locals.extend(outer.task_locals.iter().cloned());
         combined.resolve_policy();
@@ -83,7 +82,6 @@ impl Config {
                 own_policy.get_on_outage() != OnOutage::Refuse && outer_policy.get_on_outage() == OnOutage::Refuse,
             ),
             ("route", !has_record && self.route.is_some() && outer.route.is_none()),
-            ("overlap", !has_record && self.overlaps && !outer.overlaps),
             ("replay_header", !has_record && self.replay_header != outer.replay_header),
         ];
         for ((option, is_overridden), warning) in overrides.into_iter().zip(&self.warnings.overrides) {

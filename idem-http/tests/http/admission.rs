@@ -40,7 +40,8 @@ async fn adding_the_function_moves_no_record() {
 
 #[tokio::test]
 async fn a_request_that_passes_needs_no_scope_and_no_valid_key() {
-    let layer = IdempotencyLayer::new(&Engine::in_memory(), |request| request.extensions.get::<u8>().copied());
+    let layer =
+        IdempotencyLayer::new(&Engine::in_memory(), |request| request.extensions.get::<u8>().copied()).name("http");
     let layer = layer.required().admit(|request, default| match request.extensions.get::<u8>() {
         Some(_) => default,
         None => Admission::pass(),
@@ -85,7 +86,7 @@ async fn an_inner_layer_shares_the_record_only_under_the_same_key() {
 #[tokio::test]
 async fn the_replay_header_can_be_named() {
     let outer = shared().replay_header(HeaderName::from_static("x-cache"), HeaderValue::from_static("hit"));
-    let inner = IdempotencyLayer::new(&Engine::in_memory(), |_| Some(1));
+    let inner = IdempotencyLayer::new(&Engine::in_memory(), |_| Some(1)).name("http");
     for app in [counter().layer(outer.clone().name("alone")), counter().layer(inner).layer(outer)] {
         for marked in [None, Some("hit")] {
             let answer = call(&app, post("/"), "").await;

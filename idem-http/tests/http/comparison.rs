@@ -141,7 +141,7 @@ async fn a_record_with_the_former_fingerprint_replays() {
         let former = json!({"method": "POST", "path": "/", "media_type": JSON, "payload": payload});
         let stored = async |_| Ok::<_, idem::Error>(KeptResponse::from(http::Response::new("stored")));
         engine.operation("http").key(KEY).fingerprint(&former).run(stored).await.expect("stored");
-        let app = counter().layer(IdempotencyLayer::shared(&engine));
+        let app = counter().layer(IdempotencyLayer::shared(&engine).name("http"));
         assert_eq!(call(&app, typed(JSON), body).await.text(), "stored");
         assert_eq!(call(&app, typed(JSON), r#"{"wei":1}"#).await.status, 422);
     })
@@ -168,7 +168,7 @@ async fn a_record_that_expires_after_a_mismatch_is_not_recreated_with_the_former
 #[tokio::test]
 async fn fingerprints_are_frozen() {
     let server = redis();
-    let app = counter().layer(IdempotencyLayer::shared(&engine(&server, Policy::new())));
+    let app = counter().layer(IdempotencyLayer::shared(&engine(&server, Policy::new())).name("http"));
     let mut found = Vec::new();
     let requests = || {
         [
@@ -203,7 +203,7 @@ async fn fingerprints_are_frozen() {
 #[tokio::test]
 async fn fingerprints_of_options_and_unusual_requests_are_frozen() {
     let server = redis();
-    let layer = || IdempotencyLayer::shared(&engine(&server, Policy::new()));
+    let layer = || IdempotencyLayer::shared(&engine(&server, Policy::new())).name("http");
     let json = |body: &str| (typed(JSON).header("host", "Shop").header("if-match", "A"), body.to_owned());
     let deep = |depth| json(&("[".repeat(depth) + &"]".repeat(depth)));
     let cases = [

@@ -65,7 +65,8 @@ async fn child_that_hangs() {
         println!("\nbegun");
         std::future::pending::<()>().await;
     };
-    let service = serve(Router::new().route("/", post(hangs).layer(IdempotencyLayer::shared(&engine)))).await;
+    let service =
+        serve(Router::new().route("/", post(hangs).layer(IdempotencyLayer::shared(&engine).name("http")))).await;
     println!("\nserves {}", service.url);
     std::future::pending::<()>().await;
 }
@@ -94,7 +95,7 @@ async fn after_a_kill_the_next_try_takes_over() {
     child.kill().expect("killed");
     child.wait().expect("it ended");
     let runs = async |Extension(attempt): Extension<Attempt>| format!("takeover: {}", attempt.is_takeover());
-    let layer = IdempotencyLayer::shared(&engine(&server, Policy::new().lease(LEASE)));
+    let layer = IdempotencyLayer::shared(&engine(&server, Policy::new().lease(LEASE))).name("http");
     let next = serve(Router::new().route("/", post(runs).layer(layer))).await;
     proxy.retarget(next.url.rsplit(':').next().and_then(|port| port.parse().ok()).expect("a port"));
     let (status, body) = sent.await.expect("no panic");
@@ -109,7 +110,7 @@ async fn a_request_that_lost_its_lease_gets_409_lease_lost() {
     let usurps = async {
         service.shop.begun(1).await;
         // The server lost the record, and another request claims the key.
-        assert_eq!(server.command(&["DEL", "idem:{POST/slow:acme:k}"]).expect("DEL"), Reply::Int(1));
+        assert_eq!(server.command(&["DEL", "idem:{http:acme:k}"]).expect("DEL"), Reply::Int(1));
         let second = service.post("/slow", "k").send();
         tokio::join!(second, async {
             service.shop.begun(2).await;

@@ -23,12 +23,12 @@ async fn ask(app: &Router) -> Answer {
 }
 
 fn acme(engine: &Engine) -> IdempotencyLayer {
-    IdempotencyLayer::new(engine, |_| Some("acme"))
+    IdempotencyLayer::new(engine, |_| Some("acme")).name("http")
 }
 
 /// Stores records where 3193f33 did for a stack of layers with these scopes.
 fn released(engine: &Engine, scopes: &'static [&str]) -> IdempotencyLayer {
-    IdempotencyLayer::new(engine, move |_| Some(("nested", scopes.to_vec())))
+    IdempotencyLayer::new(engine, move |_| Some(("nested", scopes.to_vec()))).name("http")
 }
 
 async fn stamp(mut response: Response) -> Response {
@@ -79,7 +79,7 @@ async fn an_inner_layer_that_waits_or_fails_open_is_served() {
 #[tokio::test]
 async fn a_shared_layer_inside_a_scoped_one_accepts_short_keys() {
     let engine = Engine::in_memory();
-    let app = counter().layer(IdempotencyLayer::shared(&engine)).layer(acme(&engine));
+    let app = counter().layer(IdempotencyLayer::shared(&engine).name("http")).layer(acme(&engine));
     assert_eq!(call(&app, http::Request::post("/").header("idempotency-key", "k"), "").await.text(), "1");
 }
 
@@ -141,7 +141,9 @@ async fn middleware_between_the_layers_shapes_each_response_once() {
 async fn adding_an_outer_layer_without_another_scope_hides_no_record() {
     let engine = Engine::in_memory();
     let old = counter().layer(acme(&engine).name("charge"));
-    for stack in [&old, &old.clone().layer(acme(&engine)), &old.clone().layer(IdempotencyLayer::shared(&engine))] {
+    for stack in
+        [&old, &old.clone().layer(acme(&engine)), &old.clone().layer(IdempotencyLayer::shared(&engine).name("http"))]
+    {
         assert_eq!(ask(stack).await.text(), "1");
     }
 }

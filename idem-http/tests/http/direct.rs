@@ -19,7 +19,7 @@ pub(crate) const JSON: &str = "application/json";
 pub(crate) const FORM: &str = "application/x-www-form-urlencoded";
 
 pub(crate) fn shared() -> IdempotencyLayer {
-    IdempotencyLayer::shared(&Engine::in_memory())
+    IdempotencyLayer::shared(&Engine::in_memory()).name("http")
 }
 
 /// Responds to every request with `respond(number of this run)`.

@@ -173,16 +173,6 @@ async fn a_duplicate_can_finish_sending_a_body_that_is_not_compared() {
 }
 
 #[tokio::test]
-async fn an_escape_in_the_path_does_not_hide_the_route() {
-    let service = apps::actix(vec![layer(&Engine::in_memory()); 2]);
-    for (key, paths) in [("a", ["/shop/200", "/%73hop/200"]), ("b", ["/%73hop/200", "/shop/200"])] {
-        for (path, is_replay) in paths.into_iter().zip([false, true]) {
-            assert_eq!(send(service.post(path, key)).await.is_replay(), is_replay, "{path}");
-        }
-    }
-}
-
-#[tokio::test]
 async fn of_concurrent_duplicates_one_runs() {
     on_each(plain, async |service, _| {
         let _first = open(&service, "slow", 0, "").await;

@@ -155,7 +155,7 @@ async fn the_layer_works_with_hyper_alone() {
     let echo = tower::service_fn(async |request: Request<Body>| {
         Ok::<_, Infallible>(Response::new(Full::new(request.into_body().collect().await.expect("a body").to_bytes())))
     });
-    let service = TowerToHyperService::new(IdempotencyLayer::shared(&Engine::in_memory()).layer(echo));
+    let service = TowerToHyperService::new(IdempotencyLayer::shared(&Engine::in_memory()).name("http").layer(echo));
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let url = format!("http://{}", listener.local_addr().expect("an address"));
     tokio::spawn(async move {

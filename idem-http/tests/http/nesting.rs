@@ -12,6 +12,7 @@ use crate::support::{LONG, engine, on_both, redis};
 
 pub(crate) fn per(header: &'static str, engine: &Engine) -> IdempotencyLayer {
     IdempotencyLayer::new(engine, move |request| Some(request.headers.get(header)?.to_str().ok()?.to_owned()))
+        .name("http")
 }
 
 #[tokio::test]
@@ -33,7 +34,10 @@ async fn the_scopes_of_nested_layers_both_apply() {
 async fn the_identity_of_a_nested_record_is_frozen() {
     let engine = Engine::in_memory();
     let app = app(|_| Attempt::current().downstream_key("step"));
-    let app = app.layer(per("user", &engine)).layer(per("tenant", &engine)).layer(IdempotencyLayer::shared(&engine));
+    let app = app
+        .layer(per("user", &engine))
+        .layer(per("tenant", &engine))
+        .layer(IdempotencyLayer::shared(&engine).name("http"));
     assert_eq!(
         call(&app, post("/").header("tenant", "a:b").header("user", "ann"), "").await.text(),
         "b0cdb94a846dd3367afefe4cf78a605d"
@@ -64,7 +68,7 @@ async fn the_options_of_an_inner_layer_apply() {
 async fn an_outer_record_that_was_handed_over_expires_with_the_retention() {
     let server = redis();
     let engine = engine(&server, Policy::new().retention(100 * LONG));
-    let outer = IdempotencyLayer::shared(&engine);
+    let outer = IdempotencyLayer::shared(&engine).name("http");
     for (name, inner) in [("user", per("user", &engine)), ("clone", outer.clone().verdict(Into::into))] {
         let app = counter().layer(inner.name(name)).layer(outer.clone().name(name));
         for _ in 0..2 {
@@ -110,7 +114,7 @@ async fn shutdown_lets_a_handler_finish_its_steps() {
         tokio::time::sleep(Duration::from_secs(2)).await;
         step(7).await.map_err(Problem::from)
     };
-    let app = Router::new().fallback(handler).layer(IdempotencyLayer::shared(&engine));
+    let app = Router::new().fallback(handler).layer(IdempotencyLayer::shared(&engine).name("http"));
     let shutdown = async {
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(engine.shutdown(Duration::ZERO).await, 1);
@@ -130,10 +134,11 @@ async fn shutdown_lets_a_disconnected_request_pass_an_inner_layer() {
     let slow = IdempotencyLayer::with_async_scope(&engine, async |_| {
         tokio::time::sleep(Duration::from_secs(2)).await;
         Ok::<_, http::Response<String>>("ann")
-    });
+    })
+    .name("http");
     let (sender, mut results) = tokio::sync::mpsc::unbounded_channel();
     let handler = move || async move { sender.send(step(7).await).expect("a receiver") };
-    let app = Router::new().fallback(handler).layer(slow).layer(IdempotencyLayer::shared(&engine));
+    let app = Router::new().fallback(handler).layer(slow).layer(IdempotencyLayer::shared(&engine).name("http"));
     tokio::time::timeout(Duration::from_secs(1), call(&app, post("/"), "")).await.expect_err("a timeout");
     assert_eq!(engine.shutdown(LONG).await, 0);
     assert_eq!(results.try_recv(), Ok(Ok("7".to_owned())));

@@ -59,7 +59,8 @@ async fn an_async_scope_authorizes_replays() {
             Some(user) => Ok(*user),
             None => Err(StatusCode::FORBIDDEN.into_response()),
         }
-    });
+    })
+    .name("http");
     let app = counter().layer(layer);
     for (user, run) in [(7_u8, "1"), (8, "2"), (7, "1")] {
         assert_eq!(call(&app, post("/").extension(user), "").await.text(), run);
@@ -71,7 +72,7 @@ async fn an_async_scope_authorizes_replays() {
 async fn errors_can_have_the_format_of_the_service() {
     let engine = Engine::in_memory();
     engine.shutdown(LONG).await;
-    let layer = IdempotencyLayer::shared(&engine);
+    let layer = IdempotencyLayer::shared(&engine).name("http");
     let app = counter().layer(layer.clone().render_errors(|problem, request| {
         assert!(problem.cause().and_then(idem::Error::extract).is_some());
         (problem.status(), format!("{} at {}", problem.code(), request.uri)).into_response()
@@ -96,7 +97,7 @@ async fn headers_can_be_omitted() {
 
 #[tokio::test]
 async fn keys_can_be_validated() {
-    let layer = IdempotencyLayer::new(&Engine::in_memory(), |_| Some(1));
+    let layer = IdempotencyLayer::new(&Engine::in_memory(), |_| Some(1)).name("http");
     let app = counter().layer(layer.validate_key(|key| uuid::Uuid::try_parse(key).is_ok()));
     call(&app, Request::post("/").header("idempotency-key", "undefined"), "").await.assert_problem(400, "invalid_key");
     assert_eq!(call(&app, post("/"), "").await.text(), "1");
@@ -151,7 +152,9 @@ async fn a_request_without_a_key_has_an_unprotected_attempt() {
 #[tokio::test]
 async fn stored_responses_can_be_compressed() {
     let server = redis();
-    let layer = IdempotencyLayer::shared(&engine(&server, Policy::new())).policy(Policy::new().compress_above(100));
+    let layer = IdempotencyLayer::shared(&engine(&server, Policy::new()))
+        .name("http")
+        .policy(Policy::new().compress_above(100));
     let app = app(|run| run.to_string().repeat(50_000)).layer(layer);
     for _ in 0..2 {
         assert_eq!(call(&app, post("/"), "").await.text(), "1".repeat(50_000));

@@ -89,9 +89,6 @@ async fn clients_with_a_timeout_are_served_under_sustained_overload() {
     let engine = || Engine::new(Slow::default());
     let named = app(IdempotencyLayer::shared(&engine()).name("charge"), &Arc::default());
     assert_served_in_time(125, 2 * SECOND, |order| request(named.clone(), order)).await;
-    // It makes six requests, in four round trips.
-    let unnamed = app(IdempotencyLayer::shared(&engine()), &Arc::default());
-    assert_served_in_time(41, 3 * SECOND, |order| request(unnamed.clone(), order)).await;
 }
 
 #[tokio::test(start_paused = true)]

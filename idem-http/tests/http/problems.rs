@@ -17,7 +17,7 @@ use crate::support::{engine, on_both, protected, redis, send};
 async fn a_rejection_does_not_erase_a_failed_attempt() {
     on_both(async |engine| {
         let app = app(|run| StatusCode::from_u16([500, 429, 201][run - 1]).expect("a status"));
-        let app = app.layer(IdempotencyLayer::shared(&engine));
+        let app = app.layer(IdempotencyLayer::shared(&engine).name("http"));
         for (body, status) in [("100", 500), ("100", 429), ("999", 422), ("100", 201)] {
             assert_eq!(call(&app, post("/"), body).await.status, status);
         }
@@ -82,7 +82,7 @@ async fn a_key_error_names_its_cause() {
         (shared(), with(&"k".repeat(256)), "at most 255"),
         (shared(), with("\" \""), "blank"),
         (shared(), with("a").header("idempotency-key", "b"), "only one"),
-        (IdempotencyLayer::new(&Engine::in_memory(), |_| None::<u8>), post("/"), "Authenticate"),
+        (IdempotencyLayer::new(&Engine::in_memory(), |_| None::<u8>).name("http"), post("/"), "Authenticate"),
     ] {
         let answer = call(&counter().layer(layer), request, "").await;
         answer.assert_problem(400, "invalid_key");
@@ -92,7 +92,7 @@ async fn a_key_error_names_its_cause() {
 
 #[tokio::test]
 async fn a_malformed_structured_field_is_no_key() {
-    let app = counter().layer(IdempotencyLayer::new(&Engine::in_memory(), |_| Some(1)));
+    let app = counter().layer(IdempotencyLayer::new(&Engine::in_memory(), |_| Some(1)).name("http"));
     for (key, status) in [(r#""a";x, "b""#, 400), (r#""a";=="#, 400), ("\"a\tb\"", 400), (r#""a\"";x=1"#, 200)] {
         assert_eq!(call(&app, Request::post("/").header("idempotency-key", key), "").await.status, status, "{key}");
     }
@@ -104,7 +104,7 @@ async fn credentials_and_hop_by_hop_headers_are_not_stored() {
     let secrets =
         ["authorization", "proxy-authentication-info", "proxy-authorization", "x-hop"].map(|name| (name, "secret"));
     let app = app(move |_| ([("connection", "close, X-Hop"), ("x-other", "public")], secrets, ()));
-    let app = app.layer(IdempotencyLayer::new(&engine(&server, Policy::new()), |_| Some(1)));
+    let app = app.layer(IdempotencyLayer::new(&engine(&server, Policy::new()), |_| Some(1)).name("http"));
     let first = call(&app, Request::post("/").header("idempotency-key", "k"), "").await;
     assert!(secrets.iter().all(|(name, _)| first.header(name).is_some()));
     let record = server.command(&["GET", "idem:{http:1:k}"]).expect("a reply").text().expect("a record");

@@ -66,7 +66,7 @@ async fn no_client_gets_the_response_of_another() {
 
 #[tokio::test]
 async fn without_tenants_keys_must_be_long() {
-    let service = serve(routes().route_layer(IdempotencyLayer::shared(&Engine::in_memory()))).await;
+    let service = serve(routes().route_layer(IdempotencyLayer::shared(&Engine::in_memory()).name("http"))).await;
     service.charge("k-1", 5).await.assert_problem(400, "invalid_key");
     let uuid = "8e03978e-40d5-43e8-bc93-6894a57f9324";
     assert_eq!((service.charge(uuid, 5).await.status, service.charge(uuid, 5).await.is_replay()), (201, true));
@@ -94,7 +94,7 @@ async fn a_route_may_require_a_key() {
     assert_eq!(service.runs(), 3);
     let counted = snapshotter.snapshot().into_vec().into_iter().any(|(key, _, _, value)| {
         let outcome = key.key().labels().any(|label| label.value() == "without_key");
-        let operation = key.key().labels().any(|label| label.value() == "POST/notes");
+        let operation = key.key().labels().any(|label| label.value() == "http");
         outcome && operation && value != DebugValue::Counter(0)
     });
     assert!(counted, "who still sends no key is counted");

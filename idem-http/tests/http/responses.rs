@@ -85,7 +85,7 @@ async fn an_operator_can_resolve_an_unknown_outcome_with_a_response() {
         assert_eq!((&again.json()["retryable"], &again.json()["may_have_run"]), (&json!(false), &json!(true)));
         assert_eq!(again.header("retry-after"), None);
 
-        let unresolved = engine.unresolved("POST/unsure", std::time::Duration::ZERO).await.expect("a list");
+        let unresolved = engine.unresolved("http", std::time::Duration::ZERO).await.expect("a list");
         let (identity, known) = &unresolved[0];
         let response = Response::builder().status(201).header("location", "/charges/7").body("charged").expect("valid");
         engine.resolve(identity, known.fence).completed(&KeptResponse::from(response)).await.expect("an answer");

@@ -1,4 +1,4 @@
-//! Default operation names across versions of axum and ways of mounting a router.
+//! Records and round trips across versions of axum and ways of mounting a router.
 
 use std::future::{Ready, ready};
 use std::sync::Arc;
@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
 use axum::Router;
 use axum07::extract::{MatchedPath, OriginalUri};
-use futures_util::future::join_all;
+use idem::Policy;
 use idem::http::IdempotencyLayer;
-use idem::{OnConflict, Policy};
+use test_support::{Command, Monitor, RedisServer};
 use tower::{Layer as _, ServiceExt as _};
 
-use crate::direct::{call, post, shared};
-use crate::support::{LONG, on_both};
+use crate::direct::{KEY, call, post, shared};
+use crate::support::{engine, redis};
 
 const PATHS: [&str; 3] = ["/charges", "/charges/7/capture", "/charges/7/files/a/b"];
 
@@ -53,6 +53,18 @@ impl Versions {
         let routes = self.routes().route_layer(layer);
         Router::new().nest("/charges", routes.clone()).nest("/refunds", routes)
     }
+
+    fn mountings(&self, layer: &IdempotencyLayer) -> [Router; 6] {
+        let nested = Router::new().nest("/charges", self.routes());
+        [
+            self.axum08(layer.clone()),
+            Router::new().nest_service("/charges", self.routes().layer(layer.clone())),
+            nested.clone().layer(layer.clone()),
+            nested.clone().route_layer(layer.clone()),
+            Router::new().nest_service("/charges", layer.layer(self.routes())),
+            Router::new().fallback_service(layer.layer(nested)),
+        ]
+    }
 }
 
 async fn assert_runs_once(path: &str, versions: [&Router; 2]) {
@@ -68,77 +80,91 @@ async fn nested_routers_of_axum_07_share_no_response() {
     let old = versions.axum07(routed(&layer));
     let new = versions.axum08(layer);
     for app in [&old, &old, &new] {
-        for (path, run) in [("/charges", "1"), ("/refunds", "2")] {
-            assert_eq!(call(app, post(path), "").await.text(), run);
-            call(app, post(path), "other").await.assert_problem(422, "mismatch");
+        assert_eq!(call(app, post("/charges"), "").await.text(), "1");
+        call(app, post("/refunds"), "").await.assert_problem(422, "mismatch");
+    }
+}
+
+#[tokio::test]
+async fn records_written_without_the_prefix_replay_once_the_layer_has_route() {
+    for path in PATHS {
+        let (versions, layer) = (Versions::default(), shared());
+        for later in [versions.axum07(routed(&layer)), versions.axum08(routed(&layer))] {
+            assert_runs_once(path, [&versions.axum07(layer.clone()), &later]).await;
         }
     }
 }
 
 #[tokio::test]
-async fn records_written_without_a_route_replay_after_upgrading_axum() {
+async fn an_upgrade_from_axum_07_to_08_can_be_rolled_out_and_back() {
     for path in PATHS {
-        let unnamed = shared();
-        let named = shared().name("api");
-        for (old, new) in [(unnamed.clone(), unnamed), (named.clone(), routed(&named))] {
-            let versions = Versions::default();
-            assert_runs_once(path, [&versions.axum07(old), &versions.axum08(new)]).await;
-        }
-    }
-}
-
-#[tokio::test]
-async fn each_step_from_axum_07_to_08_can_be_rolled_out_and_back() {
-    for path in PATHS {
-        for (from, to) in [(0, 1), (1, 0), (1, 2), (2, 1), (2, 3), (3, 2)] {
-            let versions = Versions::default();
-            let layer = shared();
-            let steps = [
-                versions.axum07(layer.clone()),
-                versions.axum07(routed(&layer).overlap()),
-                versions.axum07(routed(&layer)),
-                versions.axum08(layer),
-            ];
+        for (from, to) in [(0, 1), (1, 0)] {
+            let (versions, layer) = (Versions::default(), shared());
+            let steps = [versions.axum07(routed(&layer)), versions.axum08(layer)];
             assert_runs_once(path, [&steps[from], &steps[to]]).await;
         }
     }
 }
 
-/// With axum 0.8, `overlap` places records as a build without the `axum` feature does.
 #[tokio::test]
-async fn concurrent_duplicates_run_once_whichever_name_gets_new_keys() {
-    on_both(async |engine| {
-        let layer = IdempotencyLayer::shared(&engine).policy(Policy::new().on_conflict(OnConflict::Wait(LONG)));
-        let versions = Versions::default();
-        let apps = [versions.axum08(layer.clone().overlap()), versions.axum08(layer)];
-        for order in 1..=10 {
-            let request = || http::Request::post("/charges").header("idempotency-key", format!("{order:016}"));
-            for answer in join_all((order..order + 3).map(|at| call(&apps[at % 2], request(), ""))).await {
-                assert_eq!(answer.text(), order.to_string());
-            }
-        }
-    })
-    .await;
-}
-
-#[tokio::test]
-async fn a_layer_that_sees_a_route_finds_the_records_of_every_mounting() {
+async fn a_layer_finds_the_records_of_every_mounting() {
     for path in PATHS {
-        for (from, to) in (0..6).flat_map(|from| (0..4).map(move |to| (from, to))) {
-            let versions = Versions::default();
-            let layer = shared();
-            let nested = Router::new().nest("/charges", versions.routes());
-            let mountings = [
-                versions.axum08(layer.clone()),
-                Router::new().nest_service("/charges", versions.routes().layer(layer.clone())),
-                nested.clone().layer(layer.clone()),
-                nested.clone().route_layer(layer.clone()),
-                Router::new().nest_service("/charges", layer.layer(versions.routes())),
-                Router::new().fallback_service(layer.layer(nested)),
-            ];
+        for (from, to) in (0..6).flat_map(|from| (0..6).map(move |to| (from, to))) {
+            let mountings = Versions::default().mountings(&shared());
             assert_runs_once(path, [&mountings[from], &mountings[to]]).await;
         }
     }
+}
+
+/// Checks that `send` takes two commands for a new key, and one for its duplicate.
+async fn assert_round_trips(server: &RedisServer, case: usize, send: impl AsyncFn(String) -> u16) {
+    assert_eq!(send(format!("loads the scripts {case}")).await, 200);
+    let completion = server.completion_command();
+    let monitor = Monitor::start(server).expect("a monitor");
+    for expected in [&["SET", completion][..], &["SET", completion, "SET"]] {
+        assert_eq!(send(format!("{KEY}-{case}")).await, 200);
+        let commands: Vec<_> = monitor.client_commands().expect("the commands").iter().map(Command::name).collect();
+        assert_eq!(commands, expected, "case {case}");
+    }
+}
+
+#[tokio::test]
+async fn a_first_request_takes_two_round_trips_however_the_layer_is_mounted() {
+    let server = redis();
+    let layer = IdempotencyLayer::shared(&engine(&server, Policy::new())).name("api");
+    for (case, app) in Versions::default().mountings(&layer).into_iter().enumerate() {
+        let request = |key| http::Request::post("/charges/7/capture").header("idempotency-key", key);
+        assert_round_trips(&server, case, async |key| call(&app, request(key), "").await.status).await;
+    }
+}
+
+#[test]
+fn actix_web_takes_two_round_trips_and_finds_its_records_after_it_gains_a_route() {
+    use actix_web::middleware::Condition;
+    use actix_web::test::{TestRequest, call_service, init_service};
+    use actix_web::{App, web};
+
+    let (server, versions) = (redis(), Versions::default());
+    actix_web::rt::System::new().block_on(async {
+        let layer = IdempotencyLayer::shared(&engine(&server, Policy::new())).name("api").for_actix();
+        // The layer is on the app, a scope or a resource.
+        let send = async |level: usize, has_other_route: bool, key: String| {
+            let at = |here| Condition::new(level == here, layer.clone());
+            let mut orders = web::scope("/orders");
+            if has_other_route {
+                orders = orders.route("/{id}", web::get().to(async || "an order"));
+            }
+            let orders = orders.service(web::resource("/import").wrap(at(2)).route(web::post().to(versions.handler())));
+            let app = init_service(App::new().service(orders.wrap(at(1))).wrap(at(0))).await;
+            let request = TestRequest::post().uri("/orders/import").insert_header(("idempotency-key", key));
+            call_service(&app, request.to_request()).await.status().as_u16()
+        };
+        for level in 0..3 {
+            assert_round_trips(&server, level, async |key| send(level, false, key).await).await;
+            assert_eq!(send(0, true, format!("{KEY}-{level}")).await, 200);
+        }
+    });
+    assert_eq!(versions.0.load(SeqCst), 6);
 }
 
 #[tokio::test]

@@ -54,7 +54,7 @@ async fn no_log_line_and_no_problem_shows_a_key_a_scope_or_a_payload() {
     assert_eq!(problems.len(), 4, "{problems:?}");
     let logged = String::from_utf8(log.0.lock().expect("no panic under it").clone()).expect("text");
     let logged: Vec<_> = logged.lines().filter(|line| line.contains("idem")).collect();
-    assert!(logged.iter().any(|line| line.contains("POST/unsure")), "{logged:?}");
+    assert!(logged.iter().any(|line| line.contains("operation=http")), "{logged:?}");
     for told in logged.into_iter().chain(problems.iter().map(String::as_str)) {
         assert!(!told.contains("canary"), "{told}");
     }
@@ -73,22 +73,6 @@ pub(crate) async fn logged(test: impl Future<Output = ()>) -> String {
 }
 
 #[tokio::test]
-async fn an_unnamed_layer_logs_its_advice_once() {
-    let layer = shared();
-    let route = |layer| axum::routing::post(async || "done").layer(layer);
-    let app = axum::Router::new().route("/named", route(layer.clone().name("pay")));
-    let app = app.route("/orders/{id}", route(layer.clone())).route("/notes", route(layer));
-    let logged = logged(async {
-        for path in ["/named", "/orders/7", "/orders/7", "/notes"] {
-            assert_eq!(call(&app, post(path), "").await.status, 200);
-        }
-    });
-    let logged = logged.await;
-    let advice: Vec<_> = logged.lines().filter(|line| line.contains("has no name")).collect();
-    assert!(matches!(advice[..], [line] if line.contains("POST/orders/*")), "{logged}");
-}
-
-#[tokio::test]
 async fn a_rejected_header_logs_no_warning_but_a_mismatch_does() {
     let app = axum::Router::new().route("/pay", axum::routing::post(async || "done").layer(shared().name("pay")));
     let rejected = logged(async {
@@ -104,21 +88,12 @@ async fn a_rejected_header_logs_no_warning_but_a_mismatch_does() {
     assert!(mismatched.contains("WARN") && mismatched.contains("different arguments"), "{mismatched}");
 }
 
-#[tokio::test]
-async fn the_name_in_the_advice_keeps_the_records() {
-    let layer = shared();
-    let handler = axum::routing::post(async || uuid::Uuid::new_v4().to_string());
-    for (layer, is_replay) in [(layer.clone(), false), (layer.name("POST/orders/*"), true)] {
-        let app = axum::Router::new().route("/orders/{id}", handler.clone().layer(layer));
-        assert_eq!(call(&app, post("/orders/7"), "").await.is_replay(), is_replay);
-    }
-}
-
 #[test]
 fn a_missing_scope_on_actix_web_points_to_extension() {
     use actix_web::test::{TestRequest, call_service, init_service};
 
-    let layer = IdempotencyLayer::new(&Engine::in_memory(), |request| request.extensions.get::<u8>().copied());
+    let layer =
+        IdempotencyLayer::new(&Engine::in_memory(), |request| request.extensions.get::<u8>().copied()).name("http");
     let logged = actix_web::rt::System::new().block_on(logged(async {
         let app = init_service(actix_web::App::new().wrap(layer.for_actix())).await;
         let request = TestRequest::post().insert_header(("idempotency-key", "k"));
@@ -128,7 +103,7 @@ fn a_missing_scope_on_actix_web_points_to_extension() {
 }
 
 #[tokio::test]
-async fn a_missing_route_and_an_overridden_option_are_logged_once() {
+async fn an_overridden_option_is_logged_once() {
     let outer = shared();
     let inner = outer.clone().policy(Policy::inherit().on_outage(OnOutage::RunUnprotected));
     let failing = app(|_| http::StatusCode::BAD_GATEWAY);
@@ -140,7 +115,7 @@ async fn a_missing_route_and_an_overridden_option_are_logged_once() {
         }
     });
     let logged = logged.await;
-    assert_eq!(["sees no route", "RunUnprotected"].map(|text| logged.matches(text).count()), [1, 1], "{logged}");
+    assert_eq!(logged.matches("RunUnprotected").count(), 1, "{logged}");
 }
 
 const DISCARD: Policy = Policy::inherit().discard_result();

@@ -64,11 +64,11 @@ async fn a_response_takes_hardly_more_than_its_size() {
     let service = serve(routes().route_layer(layer(&engine).policy(Policy::new().max_result(2 << 20)))).await;
     let size = 1 << 20;
     assert_eq!(send(service.post("/echo", "k").body(vec![0; size])).await.status, 200);
-    let kept = server.command(&["STRLEN", "idem:{POST/echo:acme:k}"]).expect("STRLEN").int().expect("a size");
+    let kept = server.command(&["STRLEN", "idem:{http:acme:k}"]).expect("STRLEN").int().expect("a size");
     assert!((1 << 20..(1 << 20) + 200).contains(&kept), "{kept}");
     // Readable, as an operator sees it.
     service.charge("k", 5).await;
-    let text = server.command(&["GET", "idem:{POST/charges:acme:k}"]).expect("GET").text().expect("text");
+    let text = server.command(&["GET", "idem:{http:acme:k}"]).expect("GET").text().expect("text");
     let response = &text[40..];
     assert!(response.starts_with("201 19\n") && response.ends_with("\n\n{\"cents\":5,\"run\":2}"), "{response}");
 }

@@ -75,7 +75,7 @@ async fn authenticate(mut request: Request, next: Next) -> Response {
 }
 
 pub(crate) fn layer(engine: &Engine) -> IdempotencyLayer {
-    IdempotencyLayer::new(engine, |request| Some(request.extensions.get::<Tenant>()?.0.clone()))
+    IdempotencyLayer::new(engine, |request| Some(request.extensions.get::<Tenant>()?.0.clone())).name("http")
 }
 
 async fn charge(State(shop): State<Shop>, Json(request): Json<Value>) -> impl IntoResponse {

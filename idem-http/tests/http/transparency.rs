@@ -115,7 +115,7 @@ async fn a_body_limit_gives_413_in_either_order() {
 #[tokio::test(start_paused = true)]
 async fn a_request_without_a_key_passes_straight_through() {
     let engine = Engine::in_memory();
-    let layer = IdempotencyLayer::shared(&engine);
+    let layer = IdempotencyLayer::shared(&engine).name("http");
     let hangs = Router::new().fallback(std::future::pending::<()>).layer(layer.clone());
     tokio::time::timeout(LONG, call(&hangs, Request::post("/"), "")).await.expect_err("it hangs");
     assert_eq!(engine.shutdown(LONG).await, 0, "the timeout cancelled the handler");

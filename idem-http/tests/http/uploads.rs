@@ -129,7 +129,7 @@ async fn compare_nothing_still_matches_a_record_of_70c77ef() {
     let engine = Engine::in_memory();
     let former = json!({"method": "POST", "path": "/", "media_type": JSON, "payload": [1]});
     let call_of = |key| engine.operation("http").key(key).fingerprint(&former);
-    let app = measure().layer(IdempotencyLayer::shared(&engine).compare_nothing());
+    let app = measure().layer(IdempotencyLayer::shared(&engine).name("http").compare_nothing());
 
     call_of(KEY).run(async |_| Ok::<_, idem::Error>(KeptResponse::from(http::Response::new("old")))).await.unwrap();
     assert_eq!(call(&app, typed(JSON), "[1]").await.text(), "old");

@@ -51,6 +51,7 @@ pub(crate) struct Fleet {
     migration: Migration,
     redis: RedisServer,
     postgres: Option<Postgres>,
+    crashes: u32,
     pub(crate) checks_downstream_keys: bool,
     pub(crate) group_commit: bool,
     pub(crate) ledger: Vec<Order>,
@@ -69,6 +70,7 @@ impl Fleet {
             migration,
             redis: RedisServer::start().unwrap(),
             postgres,
+            crashes: 0,
             checks_downstream_keys: true,
             group_commit: false,
             ledger: Vec::new(),
@@ -154,6 +156,21 @@ impl Fleet {
         self.deliver(&mut [first], &orders, false);
         assert_rejected(orders);
         self.assert_each_ran_once();
+    }
+
+    /// Kills `first` while its handlers run, and checks that `second` finds their claims.
+    #[track_caller]
+    pub(crate) fn crash(&mut self, mut first: Worker, second: &mut Worker) {
+        // These orders never finish, so they stay out of the ledger.
+        self.crashes += 1;
+        let orders = (0..BATCH).map(|order| u32::MAX - self.crashes * BATCH - order);
+        let batch = |flaw| Batch { orders: orders.clone().collect(), fails: false, flaw: Some(flaw) };
+        first.send(&batch(Flaw::Hang));
+        first.report();
+        drop(first);
+        second.send(&batch(Flaw::Claimed));
+        let report = second.report();
+        assert!(report.attempts.is_empty() && report.receipts.is_empty(), "{report:?}");
     }
 
     /// Checks duplicates and retries between two workers, in both directions.

@@ -15,7 +15,7 @@ use protocol::Layers;
 use protocol::Migration::{self, Move, Rename};
 use protocol::Phase::{self, After, Before, Overlap, Switched};
 
-/// Upgrades idem from the previous release without changing the configuration, and rolls it back.
+/// Upgrades idem from the previous release with the steps in `worker/release.rs`, and rolls it back.
 fn upgrade(entry: Entry, migration: Migration, phase: Phase) {
     let Some(mut fleet) = Fleet::start(entry, migration) else { return };
     let mut old = fleet.previous(phase);
@@ -31,6 +31,10 @@ fn upgrade(entry: Entry, migration: Migration, phase: Phase) {
         }
         Http(Layers::Uncompared) => fleet.reject(&mut old, &mut new, BrokenUpload),
         _ => {}
+    }
+    if let Http(_) = entry {
+        fleet.crash(fleet.previous(phase), &mut new);
+        fleet.crash(fleet.current(phase), &mut old);
     }
     drop((old, new));
     fleet.replay(&mut fleet.previous(phase));
@@ -92,6 +96,8 @@ tests! {
     both_releases_share_transactions_with_a_fallback: upgrade(Tx, Rename, Switched);
     both_releases_share_a_stream: upgrade(Streams, Rename, Before);
     both_releases_share_http_routes: upgrade(Http(Layers::Routed), Rename, Before);
+    both_releases_share_a_layer_that_is_named_after_its_route: upgrade(Http(Layers::OneRoute), Rename, Before);
+    both_releases_share_a_put_with_its_own_layer: upgrade(Http(Layers::NestedPut), Rename, Before);
     both_releases_share_http_without_a_route: upgrade(Http(Layers::Unrouted), Rename, Before);
     both_releases_share_http_with_nested_scopes: upgrade(Http(Layers::UserInTenant), Rename, Before);
     both_releases_share_http_with_an_inner_policy: upgrade(Http(Layers::CloneWithPolicy), Rename, Before);
@@ -103,6 +109,7 @@ tests! {
     orders_run_once_in_every_phase_of_a_tx_rename: migrate(Tx, Rename);
 
     a_rename_without_overlap_repeats_orders: skip_overlap(Function, Rename);
+    another_name_than_http_repeats_orders: skip_overlap(Http(Layers::Misnamed), Rename);
     a_move_without_overlap_repeats_orders: skip_overlap(Function, Move);
     a_tx_rename_without_overlap_repeats_orders: skip_overlap(Tx, Rename);
 }

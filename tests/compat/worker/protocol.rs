@@ -13,8 +13,15 @@ pub(crate) enum Entry {
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Layers {
+    /// The layer is named `http`, with a fallback from its route, as are those below unless they say otherwise.
     Routed,
+    /// The layer is named after its route, and needs no fallback.
+    OneRoute,
+    /// The layer has a name that the previous release does not look for.
+    Misnamed,
     Unrouted,
+    /// A `PUT` has a layer of its own inside the router's.
+    NestedPut,
     UserInTenant,
     /// A permission check runs between the two layers.
     CloneWithPolicy,
@@ -66,6 +73,10 @@ pub(crate) struct Batch {
 pub(crate) enum Flaw {
     NoPermission,
     BrokenUpload,
+    /// The handler never returns, and the worker reports as soon as it has started.
+    Hang,
+    /// Another worker holds the key.
+    Claimed,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -32,6 +32,7 @@ fn engine(config: &Config, pool: Option<&PgPool>) -> Engine {
         Phase::Overlap => builder.fallback(fallback().overlap()),
         Phase::Switched => builder.fallback(fallback()),
     };
+    let builder = if let Entry::Http(layers) = config.entry { http::with_fallback(builder, layers) } else { builder };
     // The lease outlasts the test, so an abandoned claim is a stall and never a takeover.
     let policy = Policy::new().lease(Duration::from_secs(600));
     builder.policy(policy).store_timeout(Duration::from_secs(30)).build().expect("an engine")

@@ -75,13 +75,14 @@ async fn ready_fails_without_any_command_that_calls_use() {
 
 #[cfg(feature = "axum")]
 #[tokio::test]
-async fn an_unnamed_layer_uses_plain_commands_and_replays_in_one_round_trip() {
+async fn a_layer_with_a_fallback_uses_plain_commands_and_replays_in_one_round_trip() {
     use axum::{Router, body::Body, http::Request, routing::post};
     use tower::ServiceExt as _;
 
     let (server, url) = restricted();
     let engine = Engine::builder(RedisStore::from_url(&url).expect("a URL")).store_timeout(Duration::from_secs(30));
-    let layer = idem::http::IdempotencyLayer::new(&engine.build().expect("an engine"), |_| Some("acme"));
+    let engine = engine.fallback(Fallback::new().renamed("POST/v1/orders", "http")).build().expect("an engine");
+    let layer = idem::http::IdempotencyLayer::new(&engine, |_| Some("acme")).name("http");
     let app = Router::new().nest("/v1", Router::new().route("/orders", post(async || "created")).route_layer(layer));
     let send = async |key| {
         let request =

@@ -58,13 +58,10 @@ async fn a_list_of_methods_or_an_uncompared_method_leaves_them_unprotected() {
 
 #[tokio::test]
 async fn a_delete_with_the_key_of_a_post_is_a_mismatch() {
-    on_each(
-        |layer| plain(layer.name("api")),
-        async |service, _| {
-            ask(&service, "200").await;
-            let delete = service.client.delete(format!("{}/shop/200", service.url)).header("idempotency-key", "k");
-            send(delete.bearer_auth("token-of-acme")).await.assert_problem(422, "mismatch");
-        },
-    )
+    on_each(plain, async |service, _| {
+        ask(&service, "200").await;
+        let delete = service.client.delete(format!("{}/shop/200", service.url)).header("idempotency-key", "k");
+        send(delete.bearer_auth("token-of-acme")).await.assert_problem(422, "mismatch");
+    })
     .await;
 }

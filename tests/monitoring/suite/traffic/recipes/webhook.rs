@@ -27,7 +27,7 @@ pub(super) async fn traffic(minute: u32) {
         app.clone().oneshot(request).await.expect("a response").status().as_u16()
     };
     if minute % 60 == 30 {
-        assert_eq!(tokio::join!(deliver(0), deliver(500), deliver(5000)), (204, 409, 204));
+        assert_eq!(tokio::join!(deliver(0), deliver(500), deliver(5000)), (204, 503, 204));
     } else {
         assert_eq!(deliver(0).await, 204);
     }
