@@ -15,7 +15,7 @@ use crate::store::Transaction;
 pub use crate::call::caller::Caller;
 pub use crate::call::earlier::{Alias, Former};
 pub use crate::call::withdrawal::{Claimed, Withdrawal};
-pub use crate::engine::current::{RuntimeEngine, carried, enter_engine, test_engine};
+pub use crate::engine::current::{HandlerEngine, RuntimeEngine, test_engine};
 pub use crate::fingerprint::{Argument, FingerprintBuilder};
 pub use crate::key::KeyOnly;
 pub use crate::returns::{Returns, returns, returns_mapped};

@@ -11,8 +11,7 @@ use http::HeaderMap;
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, StreamBody};
-use idem_core::Engine;
-use idem_core::macros::enter_engine;
+use idem_core::macros::HandlerEngine;
 
 pub(crate) type BoxError = Box<dyn Error + Send + Sync>;
 
@@ -23,7 +22,7 @@ pub struct Body {
     buffered: Bytes,
     rest: Option<UnsyncBoxBody<Bytes, BoxError>>,
     /// The engine to make current while `rest` is polled.
-    pub(crate) engine: Option<Engine>,
+    pub(crate) engine: Option<HandlerEngine>,
 }
 
 impl Body {
@@ -65,9 +64,7 @@ impl HttpBody for Body {
             return Poll::Ready(Some(Ok(Frame::data(mem::take(&mut self.buffered)))));
         }
         match &mut *self {
-            Self { rest: Some(rest), engine: Some(engine), .. } => {
-                enter_engine(engine, || Pin::new(rest).poll_frame(cx))
-            }
+            Self { rest: Some(rest), engine: Some(engine), .. } => engine.enter(|| Pin::new(rest).poll_frame(cx)),
             Self { rest: Some(rest), .. } => Pin::new(rest).poll_frame(cx),
             Self { rest: None, .. } => Poll::Ready(None),
         }

@@ -8,7 +8,7 @@ use std::{fmt, slice};
 use futures_util::future::BoxFuture;
 use http::request::Parts;
 use http::{HeaderName, HeaderValue, Method, Response, StatusCode, Uri};
-use idem_core::macros::Throttle;
+use idem_core::macros::{HandlerEngine, Throttle};
 use idem_core::{Engine, OnCrash, Operation, Policy};
 
 use crate::admission::Admission;
@@ -33,6 +33,13 @@ pub(crate) enum Scope {
     Sync(Box<ApplyScope<Operation>>),
     /// An async scope function, which can also reject the request.
     Async(Box<ApplyScope<BoxFuture<'static, Scoped>>>),
+}
+
+/// The engine that a handler's annotated functions use if the layer's is not the current one.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum EngineChoice {
+    Current,
+    Layer,
 }
 
 /// The warnings that a layer and its clones have logged.
@@ -74,7 +81,7 @@ pub(crate) struct Config {
     pub(crate) replay_header: Option<(HeaderName, HeaderValue)>,
     pub(crate) task_locals: Vec<Arc<dyn TaskLocal>>,
     pub(crate) cancels_on_disconnect: bool,
-    pub(crate) keeps_engine: bool,
+    pub(crate) engine_choice: Option<EngineChoice>,
     /// Not in `storage`, which would move an inner layer's responses to a record that older processes don't read.
     pub(crate) stores_event_streams: bool,
 }
@@ -99,9 +106,13 @@ impl Config {
         self.policy = own.map_or(engine_policy, |own| own.inherit_from(engine_policy));
     }
 
-    /// Returns the engine for annotated functions that the handler calls, or `None` under `keep_current_engine`.
-    pub(crate) fn handler_engine(&self) -> Option<&Engine> {
-        (!self.keeps_engine).then_some(&self.engine)
+    /// Returns the engine for the handler's annotated functions. Call this before the request can move to another task.
+    pub(crate) fn handler_engine(&self) -> Option<HandlerEngine> {
+        match self.engine_choice {
+            None => Some(HandlerEngine::undisputed(&self.engine)),
+            Some(EngineChoice::Layer) => Some(HandlerEngine::overriding(&self.engine)),
+            Some(EngineChoice::Current) => HandlerEngine::current(),
+        }
     }
 
     /// Returns whether the layer protects a request with this method. `has_header` looks for a header of the request.

@@ -4,19 +4,19 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use http::Response;
-use idem_core::{Engine, with_engine};
+use idem_core::macros::HandlerEngine;
 use tokio::task::LocalKey;
 
 use crate::body::Body;
 
 /// Runs a handler, and later its response body, with `engine` as the current one if it is set.
 pub(crate) async fn on_engine<E>(
-    engine: Option<&Engine>,
+    engine: Option<HandlerEngine>,
     handler: impl Future<Output = Result<Response<Body>, E>>,
 ) -> Result<Response<Body>, E> {
     let Some(engine) = engine else { return handler.await };
-    let mut response = with_engine(engine.clone(), handler).await?;
-    response.body_mut().engine = Some(engine.clone());
+    let mut response = engine.scope(handler).await?;
+    response.body_mut().engine = Some(engine);
     Ok(response)
 }
 

@@ -18,7 +18,7 @@ use tower_layer::Layer;
 
 use crate::admission::Admission;
 use crate::body::{Body, BoxError};
-use crate::config::{Config, Scope, Storage, Warnings, combine};
+use crate::config::{Config, EngineChoice, Scope, Storage, Warnings, combine};
 use crate::fingerprint::{Comparison, Content};
 use crate::naming::{HasName, NameRequiredSeeChangelog, Named};
 use crate::problem::Problem;
@@ -535,13 +535,27 @@ impl<N> IdempotencyLayer<N> {
         self.with(|config| config.task_locals.push(Arc::new(local)))
     }
 
-    /// Lets annotated functions that the handler calls use the engine they would use without the layer.
+    /// Lets the annotated functions that the handler calls use the [engine](Engine::current) that they would use without
+    /// the layer, so that they share their records with other callers, such as a job.
     ///
-    /// By default they use the layer's engine. If other callers use a different one, a function can then run once on
-    /// each.
+    /// You need this option or [`override_current_engine`](Self::override_current_engine) only if another engine than the
+    /// layer's is installed or current. Without either, such a function fails with
+    /// [`Config`](idem_core::ErrorKind::Config) before it runs, unless its attribute has `engine = …`. If you call both,
+    /// the later one applies.
     #[must_use]
     pub fn keep_current_engine(self) -> Self {
-        self.with(|config| config.keeps_engine = true)
+        self.with(|config| config.engine_choice = Some(EngineChoice::Current))
+    }
+
+    /// Lets the annotated functions that the handler calls use the layer's engine, even if another is installed or
+    /// current. Use it if each tenant has a layer with an engine of its own.
+    ///
+    /// **A function that is also called from elsewhere can then run once on each engine.** That includes a task that the
+    /// handler spawns, and a request whose [method](Self::methods) the layer ignores. To avoid that, use
+    /// [`keep_current_engine`](Self::keep_current_engine).
+    #[must_use]
+    pub fn override_current_engine(self) -> Self {
+        self.with(|config| config.engine_choice = Some(EngineChoice::Layer))
     }
 }
 
@@ -608,7 +622,7 @@ impl IdempotencyLayer<NameRequiredSeeChangelog> {
             replay_header: None,
             task_locals: Vec::new(),
             cancels_on_disconnect: false,
-            keeps_engine: false,
+            engine_choice: None,
             stores_event_streams: false,
         };
         Self(Arc::new(config), PhantomData)

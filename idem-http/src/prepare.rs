@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use http::request::Parts;
+use idem_core::macros::HandlerEngine;
 use idem_core::{ErrorKind, Operation};
 use tokio::task;
 
@@ -20,6 +21,7 @@ pub(crate) struct Prepared {
     pub(crate) streamed: Option<Streamed>,
     /// The task in which the request reached the outermost layer.
     pub(crate) task: Option<task::Id>,
+    pub(crate) engine: Option<HandlerEngine>,
 }
 
 pub(crate) fn operation(config: &Config) -> Operation {
@@ -34,7 +36,10 @@ pub(crate) async fn prepare(
     body: Body,
 ) -> Result<Prepared, (Refusal, Arc<Received>)> {
     let refusal = match read(&mut request, key, body).await {
-        Ok((address, streamed)) => return Ok(Prepared { address, request, streamed, task: task::try_id() }),
+        Ok((address, streamed)) => {
+            let engine = request.config.handler_engine();
+            return Ok(Prepared { address, request, streamed, task: task::try_id(), engine });
+        }
         Err(refusal) => refusal,
     };
     if matches!(&refusal, Refusal::Problem(problem) if problem.code() == ErrorKind::InvalidKey.as_str()) {

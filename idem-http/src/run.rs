@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, FutureExt as _, TryFutureExt as _};
 use http::{Request, Response, StatusCode};
-use idem_core::macros::{Claimed, Returns, returns};
+use idem_core::macros::{Claimed, HandlerEngine, Returns, returns};
 use idem_core::{Attempt, Codec, Errors, Keepable as _};
 use tokio::task;
 
@@ -60,7 +60,7 @@ pub(crate) fn run<E: Send + 'static>(
 /// Runs the handler under the claim, and stores its response.
 fn execute<E: Send + 'static>(
     claimed: Claimed,
-    Prepared { address, request, streamed, task }: Prepared,
+    Prepared { address, request, streamed, task, engine }: Prepared,
     inner: Option<Box<Inner>>,
     handler: Handler<E>,
 ) -> impl Future<Output = Option<Reply<E>>> {
@@ -74,7 +74,7 @@ fn execute<E: Send + 'static>(
         let client = Client::new_owned(config, &parts);
         let outcome = {
             let handling = pin!(async {
-                let reply = handle(config, handler, Request::from_parts(parts, body)).await;
+                let reply = handle(config, engine, handler, Request::from_parts(parts, body)).await;
                 classify_and_record(&protection, upload_failure, reply, &mut relay).await
             });
             let attempt = pin!(protection.run(handling));
@@ -106,6 +106,7 @@ fn catch_detached_panic<T, E>(
 /// Calls the handler, with the current attempt in the request's extensions.
 pub(crate) fn handle<E>(
     config: &Config,
+    engine: Option<HandlerEngine>,
     handler: Handler<E>,
     mut request: Request<Body>,
 ) -> impl Future<Output = Reply<E>> {
@@ -113,7 +114,7 @@ pub(crate) fn handle<E>(
         request.extensions_mut().insert(attempt);
     }
     let is_webhook = config.is_webhook;
-    let handling = on_engine(config.handler_engine(), handler(request));
+    let handling = on_engine(engine, handler(request));
     handling.map_ok(move |response| if is_webhook { webhook::ask_for_redelivery(response) } else { response })
 }
 

@@ -12,14 +12,14 @@ use http::request::Parts;
 use http::{Request, Response};
 use http_body::Body as HttpBody;
 use idem_core::Error;
-use idem_core::macros::{Caller, carried, returns};
+use idem_core::macros::{Caller, returns};
 use tower_service::Service;
 
 use crate::admission::Refusal;
 use crate::body::{Body, BoxError};
 use crate::client::Client;
 use crate::config::Config;
-use crate::context::with_task_locals;
+use crate::context::{on_engine, with_task_locals};
 use crate::decision::{Admitted, Decision, decide};
 use crate::detach::Detachable;
 use crate::nesting::{Inner, Protection};
@@ -102,7 +102,8 @@ async fn serve_with_key<E: Send + 'static>(
 /// Runs the handler in place. The engine only counts the request and provides an unprotected `Attempt`.
 async fn serve_without_key<E>(config: Arc<Config>, handler: Handler<E>, parts: Parts, body: Body) -> Reply<E> {
     let call = prepare::operation(&config).policy(config.policy.run_without_key()).key(&None::<String>);
-    let mut handling = pin!(async { handle(&config, handler, Request::from_parts(parts, body)).await });
+    let mut handling =
+        pin!(async { handle(&config, config.handler_engine(), handler, Request::from_parts(parts, body)).await });
     let mut reply = None;
     {
         let counted = pin!(async {
@@ -144,7 +145,9 @@ async fn serve_nested<E: Send + 'static>(
         Ok(inner @ Some(_)) => protect(prepared, inner, handler).await,
         Ok(None) => {
             let (_, request, _) = Arc::unwrap_or_clone(prepared.request).into_request(prepared.streamed);
-            with_task_locals(&own.task_locals, handler(request)).await
+            // The outer layer has the same engine, so only another choice changes anything.
+            let engine = prepared.engine.filter(|_| config.engine_choice != outer.config.engine_choice);
+            on_engine(engine, with_task_locals(&own.task_locals, handler(request))).await
         }
         Err(problem) => refuse(&config, &prepared.request.parts, problem.into()),
     }
@@ -161,8 +164,7 @@ fn protect<E: Send + 'static>(
     // Dropping `caller` before the response is ready tells the engine's admission control that the client gave up. With
     // `cancel_on_disconnect`, the cancelled call reports that itself, so use a guard that does nothing.
     let mut caller = if config.cancels_on_disconnect { Caller::default() } else { prepared.address.operation.caller() };
-    let running = run(prepared, inner, handler);
-    let running = if config.keeps_engine { carried(running).boxed() } else { running.boxed() };
+    let running = run(prepared, inner, handler).boxed();
     let mut running = Detachable::new(with_task_locals(&config.task_locals, running), &config);
     poll_fn(move |cx| {
         let reply = match catch_head(|| running.poll_unpin(cx)) {

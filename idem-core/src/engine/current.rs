@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use tokio::runtime::{Handle, Id};
 
 use super::Engine;
-use crate::error::HOW_TO_PROVIDE_AN_ENGINE;
+use crate::error::{Failure, HOW_TO_PROVIDE_AN_ENGINE};
 
 static INSTALLED: OnceLock<Engine> = OnceLock::new();
 
@@ -16,7 +16,25 @@ static INSTALLED: OnceLock<Engine> = OnceLock::new();
 static TEST_ENGINES: OnceLock<Mutex<Vec<(Id, Engine)>>> = OnceLock::new();
 
 tokio::task_local! {
-    static TASK_ENGINE: Engine;
+    static TASK_ENGINE: Source;
+}
+
+/// The default engine of a task, with the reason why it is the default.
+#[derive(Debug, Clone)]
+enum Source {
+    /// The program has made this engine the default.
+    Chosen(Engine),
+    /// An HTTP layer has lent its engine to its handler. An inner layer may lend another.
+    Lent(Engine),
+    /// This engine would be the default, but an HTTP layer has another, so calls use neither.
+    Disputed(Engine),
+}
+
+impl Source {
+    fn current() -> Option<Self> {
+        let outside_tasks = || current_test_engine().or_else(|| INSTALLED.get().cloned()).map(Self::Chosen);
+        TASK_ENGINE.try_with(Clone::clone).ok().or_else(outside_tasks)
+    }
 }
 
 /// Installs `engine` as the process-wide default for annotated functions.
@@ -49,7 +67,7 @@ pub fn install(engine: Engine) -> Result<(), AlreadyInstalled> {
 /// # }
 /// ```
 pub async fn with_engine<F: Future>(engine: Engine, future: F) -> F::Output {
-    TASK_ENGINE.scope(engine, future).await
+    TASK_ENGINE.scope(Source::Chosen(engine), future).await
 }
 
 /// Gives the current test its own in-memory engine for annotated functions.
@@ -133,7 +151,7 @@ impl fmt::Debug for AlreadyInstalled {
 }
 
 /// Wraps `future` so that it keeps the current task's engine when it is spawned as another task.
-pub fn carried<F: Future>(future: F) -> impl Future<Output = F::Output> {
+pub(crate) fn carried<F: Future>(future: F) -> impl Future<Output = F::Output> {
     let engine = TASK_ENGINE.try_with(Clone::clone).ok();
     async move {
         match engine {
@@ -143,29 +161,81 @@ pub fn carried<F: Future>(future: F) -> impl Future<Output = F::Output> {
     }
 }
 
-/// Like [`with_engine`], but for a synchronous closure, such as a `poll` method.
-pub fn enter_engine<T>(engine: &Engine, poll: impl FnOnce() -> T) -> T {
-    TASK_ENGINE.sync_scope(engine.clone(), poll)
+/// The engine that an HTTP layer gives to the annotated functions of its handler.
+///
+/// Create it in the task in which the request arrives, because it depends on that task's engine.
+#[derive(Debug, Clone)]
+pub struct HandlerEngine(Source);
+
+impl HandlerEngine {
+    /// Uses the layer's `engine`, but makes calls fail if they would use another one without any layer.
+    #[must_use]
+    pub fn undisputed(engine: &Engine) -> Self {
+        Self(match Source::current() {
+            None | Some(Source::Lent(_)) => Source::Lent(engine.clone()),
+            Some(Source::Chosen(other) | Source::Disputed(other)) => {
+                if other.id() == engine.id() {
+                    Source::Chosen(other)
+                } else {
+                    Source::Disputed(other)
+                }
+            }
+        })
+    }
+
+    /// Uses the layer's `engine` in any case.
+    #[must_use]
+    pub fn overriding(engine: &Engine) -> Self {
+        Self(Source::Lent(engine.clone()))
+    }
+
+    /// Uses the engine that calls would use without the layer, if there is one.
+    #[must_use]
+    pub fn current() -> Option<Self> {
+        Some(Self(match Source::current()? {
+            Source::Disputed(engine) => Source::Chosen(engine),
+            source => source,
+        }))
+    }
+
+    /// Runs `future` with this engine.
+    pub fn scope<F: Future>(&self, future: F) -> impl Future<Output = F::Output> + use<F> {
+        TASK_ENGINE.scope(self.0.clone(), future)
+    }
+
+    /// Like [`scope`](Self::scope), but for a synchronous closure, such as a `poll` method.
+    pub fn enter<T>(&self, poll: impl FnOnce() -> T) -> T {
+        TASK_ENGINE.sync_scope(self.0.clone(), poll)
+    }
+}
+
+/// Returns why [`Engine::try_current`] finds no engine.
+pub(crate) fn why_missing() -> Failure {
+    if matches!(Source::current(), Some(Source::Disputed(_))) { Failure::TwoEngines } else { Failure::NoEngine }
 }
 
 /// # Finding the current engine
 impl Engine {
-    /// Returns the engine that annotated functions use by default: that of [`with_engine`], otherwise that of
-    /// [`test_engine!`](crate::test_engine), otherwise the [installed](install) one.
+    /// Returns the engine that annotated functions use by default: that of [`with_engine`] or of the HTTP layer,
+    /// otherwise that of [`test_engine!`](crate::test_engine), otherwise the [installed](install) one.
     ///
     /// # Panics
     ///
-    /// Panics if there is none. [`try_current`](Self::try_current) returns `None` instead.
+    /// Panics if there is none, or in the handler of an HTTP layer that has another engine and has not been told which
+    /// of the two to use. [`try_current`](Self::try_current) returns `None` instead.
     #[must_use]
     #[track_caller]
     pub fn current() -> Self {
-        let Some(engine) = Self::try_current() else { panic!("no engine: {HOW_TO_PROVIDE_AN_ENGINE}") };
+        let Some(engine) = Self::try_current() else { panic!("{}", why_missing()) };
         engine
     }
 
     /// Returns the [current](Self::current) engine, or `None` if there is none.
     #[must_use]
     pub fn try_current() -> Option<Self> {
-        TASK_ENGINE.try_with(Clone::clone).ok().or_else(current_test_engine).or_else(|| INSTALLED.get().cloned())
+        match Source::current()? {
+            Source::Chosen(engine) | Source::Lent(engine) => Some(engine),
+            Source::Disputed(_) => None,
+        }
     }
 }

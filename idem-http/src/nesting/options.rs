@@ -51,10 +51,11 @@ impl Config {
             })),
             (own, outer) => own.as_ref().or(outer.as_ref()).cloned(),
         };
-        let Self { comparison, render, cancels_on_disconnect, keeps_engine, .. } = outer.clone();
+        let Self { comparison, render, cancels_on_disconnect, .. } = outer.clone();
+        let engine_choice = self.engine_choice.or(outer.engine_choice);
         let route = self.route.as_ref().or(outer.route.as_ref()).cloned();
         let mut combined =
-            Self { storage, comparison, render, route, cancels_on_disconnect, keeps_engine, ..self.clone() };
+            Self { storage, comparison, render, route, cancels_on_disconnect, engine_choice, ..self.clone() };
         combined.replay_header = self.replay_header.as_ref().or(outer.replay_header.as_ref()).cloned();
         combined.task_locals.extend(outer.task_locals.iter().cloned());
         combined.resolve_policy();
@@ -62,7 +63,6 @@ impl Config {
             ("compare_*", !inherits(self.comparison.as_ref(), outer.comparison.as_ref())),
             ("render_errors", !inherits(self.render.as_ref(), outer.render.as_ref())),
             ("cancel_on_disconnect", self.cancels_on_disconnect && !cancels_on_disconnect),
-            ("keep_current_engine", self.keeps_engine && !keeps_engine),
         ];
         ineffective
             .into_iter()

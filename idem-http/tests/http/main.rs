@@ -16,6 +16,7 @@ mod crashes;
 mod damage;
 mod deploys;
 mod direct;
+mod engines;
 mod frameworks;
 mod grpc;
 mod grpc_status;

@@ -133,7 +133,9 @@ async fn a_disconnect_keeps_the_engine_but_no_other_task_local() {
         let is_replayed = ship(7).await?.is_replayed();
         Ok::<_, Problem>(format!("{before} {} {is_replayed}", USER.try_with(|()| ()).is_ok()))
     };
-    for (layer, expected) in [(shared(), "true false false"), (shared().keep_current_engine(), "true false true")] {
+    for (layer, expected) in
+        [(shared().override_current_engine(), "true false false"), (shared().keep_current_engine(), "true false true")]
+    {
         let app = Router::new().fallback(handler).layer(layer);
         let current = Engine::in_memory();
         with_engine(current.clone(), ship(7)).await.expect("shipped");
