@@ -9,7 +9,7 @@ mod refund_protocol;
 mod refunds;
 
 use fleet::{Fleet, ORDERS};
-use protocol::Entry::{self, Function, Http, Streams, Tx};
+use protocol::Entry::{self, Function, Http, SecondEngine, Streams, Tx};
 use protocol::Flaw::{BrokenUpload, NoPermission};
 use protocol::Layers;
 use protocol::Migration::{self, Move, Rename};
@@ -102,6 +102,7 @@ tests! {
     both_releases_share_http_with_nested_scopes: upgrade(Http(Layers::UserInTenant), Rename, Before);
     both_releases_share_http_with_an_inner_policy: upgrade(Http(Layers::CloneWithPolicy), Rename, Before);
     both_releases_share_uncompared_uploads: upgrade(Http(Layers::Uncompared), Rename, Before);
+    both_releases_share_the_functions_behind_a_second_engine: upgrade(SecondEngine, Rename, Before);
     batches_share_a_table_with_the_previous_release: share_a_table();
 
     orders_run_once_in_every_phase_of_a_rename: migrate(Function, Rename);

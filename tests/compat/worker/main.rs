@@ -2,6 +2,7 @@
 //!
 //! For the previous release, each file in `previous/` replaces the file of the same name.
 
+mod handlers;
 mod http;
 mod orders;
 mod protocol;

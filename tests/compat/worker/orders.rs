@@ -26,7 +26,7 @@ pub(crate) async fn execute(order: u32, fails: bool) -> Result<String, Failure> 
 }
 
 #[idempotent(name = "pay", key = order, skip(fails))]
-async fn pay(order: u32, fails: bool) -> Result<String, Failure> {
+pub(crate) async fn pay(order: u32, fails: bool) -> Result<String, Failure> {
     execute(order, fails).await
 }
 
@@ -62,6 +62,11 @@ pub(crate) async fn call(pool: Option<&PgPool>, is_renamed: bool, order: u32, fa
         if result.is_ok() { tx.commit().await } else { tx.rollback().await }.expect("the transaction ends");
         result
     };
+    retry(order, once).await
+}
+
+/// Calls `once` until it has no retryable error of idem, and reports its receipt.
+pub(crate) async fn retry(order: u32, once: impl AsyncFn() -> Result<String, Failure>) -> Result<(), Failure> {
     loop {
         let result = once().await;
         match result.as_ref().err().and_then(|error| idem::Error::extract(&**error)) {

@@ -9,6 +9,8 @@ pub(crate) enum Entry {
     Tx,
     Streams,
     Http(Layers),
+    /// A handler calls the function, and its layer has another engine than the current one.
+    SecondEngine,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]

@@ -29,3 +29,8 @@ pub(crate) fn rename(builder: EngineBuilder, route: &'static str, name: &'static
 pub(crate) fn ignore_put(layer: IdempotencyLayer) -> IdempotencyLayer {
     layer.methods([Method::POST, Method::PATCH])
 }
+
+/// Lets the handler's functions use the layer's engine.
+pub(crate) fn use_own_engine(layer: IdempotencyLayer) -> IdempotencyLayer {
+    layer.override_current_engine()
+}

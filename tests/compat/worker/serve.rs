@@ -10,7 +10,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 
 use crate::orders::{self, REPORT};
 use crate::protocol::{Batch, Config, Entry, Migration, Phase};
-use crate::{http, streams};
+use crate::{handlers, http, streams};
 
 fn engine(config: &Config, pool: Option<&PgPool>) -> Engine {
     let redis = || RedisStore::from_url(&config.redis).expect("a URL");
@@ -44,6 +44,9 @@ async fn handle(config: &Config, engine: &Engine, pool: Option<&PgPool>, batch: 
     match config.entry {
         Entry::Streams => streams::handle(&config.redis, is_renamed, batch).await.expect("the consumer runs"),
         Entry::Http(layers) => drop(join_all(all.map(|&order| http::call(engine, layers, order, batch))).await),
+        Entry::SecondEngine => {
+            drop(join_all(all.map(|&order| handlers::behind_layer(engine, order, batch.fails))).await)
+        }
         Entry::Function | Entry::Tx => {
             let pool = pool.filter(|_| config.entry == Entry::Tx);
             join_all(all.map(|&order| orders::call(pool, is_renamed, order, batch.fails))).await;

@@ -25,3 +25,8 @@ pub(crate) fn rename(builder: EngineBuilder, _: &'static str, _: &'static str) -
 pub(crate) fn ignore_put(layer: IdempotencyLayer) -> IdempotencyLayer {
     layer
 }
+
+/// The handler's functions use the layer's engine by default.
+pub(crate) fn use_own_engine(layer: IdempotencyLayer) -> IdempotencyLayer {
+    layer
+}
