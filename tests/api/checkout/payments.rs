@@ -10,7 +10,7 @@ use axum::routing::post;
 use axum::{Extension, Json, Router};
 use idem::http::{IdempotencyLayer, Problem, Verdict};
 use idem::queue::Rules;
-use idem::{Attempt, Engine, ErrorKind, OnCrash, Policy, ProviderReply, idempotent};
+use idem::{Attempt, Engine, OnCrash, Policy, ProviderReply, idempotent};
 use serde::{Deserialize, Serialize};
 
 use super::provider::{PayError, Provider};
@@ -201,10 +201,11 @@ impl IntoResponse for PayError {
             Self::Declined => StatusCode::PAYMENT_REQUIRED.into_response(),
             Self::Unreachable => (StatusCode::SERVICE_UNAVAILABLE, Extension(Verdict::Reject)).into_response(),
             Self::Provider => StatusCode::BAD_GATEWAY.into_response(),
+            Self::AfterCharge => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
             Self::Idem(error) => Problem::from(error).into_response(),
-            Self::AfterCharge => {
-                let problem = Problem::from(ErrorKind::UnknownOutcome);
-                (Extension(Verdict::Unknown), problem).into_response()
+            Self::BeforeCharge(error) => {
+                let problem = Problem::from(error);
+                (Extension(Verdict::Reject), problem).into_response()
             }
         }
     }
@@ -217,7 +218,7 @@ pub(super) fn rules() -> Rules<PayError> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_conflict_after_the_charge_blocks_the_routes_key() {
+async fn a_conflict_blocks_the_routes_key_unless_it_comes_before_the_charge() {
     use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 
     use tower::ServiceExt as _;
@@ -229,20 +230,30 @@ async fn a_conflict_after_the_charge_blocks_the_routes_key() {
     }
 
     idem::test_engine!();
-    let charges = Arc::new(AtomicU32::new(0));
-    let handler = async |State(charges): State<Arc<AtomicU32>>| {
-        charges.fetch_add(1, SeqCst);
-        mail_receipt(7).await.map_err(|_| PayError::AfterCharge)
-    };
-    let layer = for_payments(IdempotencyLayer::shared(&Engine::current()).name("payments.charge"));
-    let app = Router::new().route("/", post(handler).route_layer(layer)).with_state(Arc::clone(&charges));
-    let pay = async |after| {
-        tokio::time::sleep(Duration::from_millis(after)).await;
-        let request = axum::http::Request::post("/").header("idempotency-key", "a-key-of-enough-length");
-        let Ok(response) = app.clone().oneshot(request.body(String::new()).unwrap()).await;
-        (response.status().as_u16(), response.headers().contains_key("retry-after"))
-    };
-    let (mailed_by_webhook, first, retry) = tokio::join!(mail_receipt(7), pay(100), pay(2000));
-    mailed_by_webhook.unwrap();
-    assert_eq!((first, retry, charges.load(SeqCst)), ((409, false), (409, false), 1));
+    // How the handler converts the conflict, whether that comes after the charge, and the statuses of both requests.
+    let cases: [(fn(idem::Error) -> PayError, bool, [u16; 2]); 3] = [
+        (PayError::from, true, [409, 409]),
+        (|_| PayError::AfterCharge, true, [500, 409]),
+        (PayError::BeforeCharge, false, [409, 200]),
+    ];
+    for (order, (convert, charges_first, expected)) in (0..).zip(cases) {
+        let charges = Arc::new(AtomicU32::new(0));
+        let handler = async move |State(charges): State<Arc<AtomicU32>>| {
+            charges.fetch_add(charges_first.into(), SeqCst);
+            mail_receipt(order).await.map_err(convert)?;
+            charges.fetch_add((!charges_first).into(), SeqCst);
+            Ok::<_, PayError>(())
+        };
+        let layer = for_payments(IdempotencyLayer::shared(&Engine::current()).name("payments.charge"));
+        let app = Router::new().route("/", post(handler).route_layer(layer)).with_state(Arc::clone(&charges));
+        let pay = async |after| {
+            tokio::time::sleep(Duration::from_millis(after)).await;
+            let request = axum::http::Request::post("/").header("idempotency-key", format!("{order:016}"));
+            let Ok(response) = app.clone().oneshot(request.body(String::new()).unwrap()).await;
+            response.status().as_u16()
+        };
+        let (mailed_by_webhook, first, retry) = tokio::join!(mail_receipt(order), pay(100), pay(2000));
+        mailed_by_webhook.unwrap();
+        assert_eq!(([first, retry], charges.load(SeqCst)), (expected, 1));
+    }
 }

@@ -46,6 +46,8 @@ pub(super) enum PayError {
     Idem(#[from] idem::Error),
     #[error("a step after the charge failed")]
     AfterCharge,
+    #[error("a step before the charge failed")]
+    BeforeCharge(idem::Error),
 }
 
 /// Serves one order. It repeats its first reply to an idempotency key, even a decline, and refuses that key with

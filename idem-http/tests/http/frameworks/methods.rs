@@ -7,6 +7,8 @@ use idem::http::IdempotencyLayer;
 use super::{ask, on_each, plain};
 use crate::support::{Service, send};
 
+type Change = fn(IdempotencyLayer) -> IdempotencyLayer;
+
 /// Sends a `PUT` and a `DELETE` twice each, with the key in `header`, and returns how often each ran.
 async fn runs(service: &Service, header: &str) -> Vec<usize> {
     let mut runs = Vec::new();
@@ -23,7 +25,7 @@ async fn runs(service: &Service, header: &str) -> Vec<usize> {
 
 #[tokio::test]
 async fn a_put_or_delete_runs_once_if_it_has_the_layers_header() {
-    let cases: [(fn(IdempotencyLayer) -> IdempotencyLayer, &str); 4] = [
+    let cases: [(Change, &str); 4] = [
         (|layer| layer, "idempotency-key"),
         (|layer| layer.required().policy(Policy::inherit().at_most_once()), "idempotency-key"),
         (|layer| layer.compare_with(|_, _| Some(())), "idempotency-key"),
@@ -43,7 +45,7 @@ async fn a_put_or_delete_runs_once_if_it_has_the_layers_header() {
 
 #[tokio::test]
 async fn a_list_of_methods_or_an_uncompared_method_leaves_them_unprotected() {
-    let cases: [(fn(IdempotencyLayer) -> IdempotencyLayer, &str, [usize; 2]); 5] = [
+    let cases: [(Change, &str, [usize; 2]); 5] = [
         (|layer| layer.methods([Method::POST, Method::PATCH]), "idempotency-key", [2, 2]),
         (IdempotencyLayer::compare_nothing, "idempotency-key", [2, 2]),
         (IdempotencyLayer::webhook, "webhook-id", [2, 2]),
