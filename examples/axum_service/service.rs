@@ -11,7 +11,7 @@ use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use axum::{Extension, Json, Router};
-use idem::http::{IdempotencyLayer, KeyHeader, Problem, Replayed};
+use idem::http::{ClientKey, IdempotencyLayer, KeyHeader, Problem, Replayed};
 use idem::{Engine, Outcome, idempotent};
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
@@ -123,7 +123,7 @@ enum BookingError {
 async fn book_pickup(
     shop: Arc<Shop>,
     tenant: String,
-    idempotency_key: Option<String>,
+    idempotency_key: ClientKey,
     parcel: Parcel,
 ) -> Result<Outcome<Receipt>, BookingError> {
     let number = timeout(Duration::from_secs(1), shop.call_courier(parcel.grams)).await?;

@@ -101,7 +101,10 @@ pub struct KeyWriter {
     text: String,
     parts: usize,
     blank: bool,
-    missing: bool,
+    /// Why a part makes the whole key invalid.
+    invalid: Option<InvalidKey>,
+    /// The length of the parts that a client has chosen, with one separator for each.
+    client_len: usize,
     /// Whether to use release 0.1.0's encoding, which has no brackets around nested keys.
     first_release: bool,
 }
@@ -114,7 +117,7 @@ impl KeyWriter {
         // Only the part's `Display` can fail. That invalidates the key, because a truncated key could collide with
         // another.
         if write!(escape, "{part}").is_err() {
-            self.missing = true;
+            self.missing();
         }
     }
 
@@ -147,7 +150,39 @@ impl KeyWriter {
 
     /// Marks a part as missing, which makes the whole key invalid.
     pub fn missing(&mut self) {
-        self.missing = true;
+        self.invalid = Some(InvalidKey::Missing);
+    }
+
+    /// Appends a part that a client has chosen, with the same text as an `Option<String>`. Not public API.
+    #[doc(hidden)]
+    pub fn client_part(&mut self, part: Option<&str>) {
+        let start = self.text.len();
+        part.write_key(self);
+        self.client_len += self.text.len() - start + 1;
+        // A blank part stands for any invalid header, so in a tuple it would give unrelated requests one key.
+        if part.is_some_and(|part| part.trim().is_empty()) {
+            self.invalid.get_or_insert(InvalidKey::Blank);
+        }
+    }
+
+    pub(crate) fn of(value: &(impl IdempotencyKey + ?Sized), first_release: bool) -> Self {
+        let text = String::with_capacity(40);
+        let mut writer = Self { text, parts: 0, blank: true, invalid: None, client_len: 0, first_release };
+        value.write_key(&mut writer);
+        writer
+    }
+
+    /// Returns whether a client has chosen the whole key, so that another client could choose it too.
+    pub(crate) fn is_from_client(&self) -> bool {
+        self.client_len > self.text.len()
+    }
+
+    pub(crate) fn finish(self) -> Result<Key, InvalidKey> {
+        match self {
+            Self { invalid: Some(invalid), .. } => Err(invalid),
+            Self { blank: true, .. } => Err(InvalidKey::Blank),
+            Self { text, .. } => Ok(Key(text)),
+        }
     }
 }
 
@@ -172,14 +207,7 @@ impl Key {
     }
 
     pub(crate) fn encode(value: &(impl IdempotencyKey + ?Sized), first_release: bool) -> Result<Self, InvalidKey> {
-        let mut writer =
-            KeyWriter { text: String::with_capacity(40), parts: 0, blank: true, missing: false, first_release };
-        value.write_key(&mut writer);
-        match writer {
-            KeyWriter { missing: true, .. } => Err(InvalidKey::Missing),
-            KeyWriter { blank: true, .. } => Err(InvalidKey::Blank),
-            KeyWriter { text, .. } => Ok(Self(text)),
-        }
+        KeyWriter::of(value, first_release).finish()
     }
 
     /// Returns whether release 0.1.0 may have encoded this key differently. That release wrote nested keys without

@@ -16,7 +16,7 @@ use actix_web::dev::{ServiceRequest, ServiceResponse};
 use actix_web::error::{ErrorGatewayTimeout, ErrorUnauthorized};
 use actix_web::middleware::{Next, from_fn};
 use actix_web::{App, HttpRequest, HttpResponse, HttpServer, web};
-use idem::http::{IdempotencyLayer, Problem, parse_key};
+use idem::http::{ClientKey, IdempotencyLayer, Problem, parse_key};
 use idem::{Engine, Outcome, RedisStore, idempotent};
 use tokio::time::{error::Elapsed, sleep, timeout};
 use uuid::Uuid;
@@ -65,12 +65,7 @@ async fn post_invoice(cents: web::Json<u64>) -> actix_web::Result<HttpResponse> 
 
 // With `detach`, the reminder is sent even if the handler is dropped.
 #[idempotent(name = "invoices.remind", engine = engine, scope = account, key = key, skip(engine), detach)]
-async fn remind(
-    engine: Engine,
-    account: String,
-    key: Option<String>,
-    cents: u64,
-) -> Result<Outcome<String>, MailError> {
+async fn remind(engine: Engine, account: String, key: ClientKey, cents: u64) -> Result<Outcome<String>, MailError> {
     let id = send_mail(cents).await?;
     Ok(format!("reminder {id} for {cents} cents").into())
 }

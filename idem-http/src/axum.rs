@@ -10,7 +10,7 @@ use http::{HeaderValue, Request};
 use tower::util::MapRequestLayer;
 use tower_layer::Stack;
 
-use crate::key::parse_key;
+use crate::key::{ClientKey, parse_key};
 use crate::layer::IdempotencyLayer;
 use crate::naming::HasName;
 use crate::problem::Problem;
@@ -34,19 +34,19 @@ impl<N> IdempotencyLayer<N> {
 
 /// Extracts the `Idempotency-Key`, for handlers that call an annotated function instead of using the layer.
 ///
-/// A missing key is `None` and an invalid key is blank. Pass it on unchanged: the function fails with `InvalidKey` for
-/// both.
+/// Pass the [`ClientKey`] on unchanged. The function needs a scope, and fails with `InvalidKey` if the header is
+/// missing or invalid.
 ///
 /// ```
 /// use axum::{Extension, Json, Router, routing::post};
-/// use idem::http::{KeyHeader, Problem, Replayed};
+/// use idem::http::{ClientKey, KeyHeader, Problem, Replayed};
 /// use idem::{Error, Outcome, idempotent};
 ///
 /// #[derive(Clone)]
 /// struct Account(u64); // inserted by authentication middleware
 ///
 /// #[idempotent(name = "reports.build", scope = account, key = key, detach)]
-/// async fn build(account: u64, key: Option<String>, year: u16) -> Result<Outcome<String>, Error> {
+/// async fn build(account: u64, key: ClientKey, year: u16) -> Result<Outcome<String>, Error> {
 ///     Ok(format!("report for {year}").into())
 /// }
 ///
@@ -62,13 +62,13 @@ impl<N> IdempotencyLayer<N> {
 /// let app: Router = Router::new().route("/reports", post(post_report));
 /// ```
 #[derive(Debug, Clone)]
-pub struct KeyHeader(pub Option<String>);
+pub struct KeyHeader(pub ClientKey);
 
 impl<S: Sync> FromRequestParts<S> for KeyHeader {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
-        Ok(Self(parse_key(parts.headers.get_all("idempotency-key")).unwrap_or_else(|_| Some(String::new()))))
+        Ok(Self(parse_key(parts.headers.get_all("idempotency-key")).unwrap_or_else(|_| ClientKey(Some(String::new())))))
     }
 }
 

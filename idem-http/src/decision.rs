@@ -6,7 +6,7 @@ use http::request::Parts;
 
 use crate::admission::{Admission, Refusal};
 use crate::config::Config;
-use crate::key::parse_key;
+use crate::key::parse_values;
 use crate::nesting::Protection;
 use crate::problem::Problem;
 use crate::webhook;
@@ -50,7 +50,7 @@ pub(crate) fn decide(config: &Config, parts: &Parts) -> Decision {
 
 fn read_key(config: &Config, parts: &Parts, outer: Option<&Arc<Protection>>) -> Result<Option<String>, Problem> {
     let may_be_short = config.is_webhook || config.scope.is_some() || outer.is_some_and(|outer| outer.is_scoped());
-    let mut headers = config.headers().iter().filter_map(|name| parse_key(parts.headers.get_all(name)).transpose());
+    let mut headers = config.headers().iter().filter_map(|name| parse_values(parts.headers.get_all(name)).transpose());
     let key = headers.next().transpose()?;
     let other_key = headers.next().transpose()?;
     let detail = match key {

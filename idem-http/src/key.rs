@@ -1,22 +1,88 @@
 //! Parses the `Idempotency-Key` header.
 
 use std::borrow::Cow;
+use std::fmt;
 
+use idem_core::{IdempotencyKey, KeyWriter};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sfv::{Parser, StringRef};
 
 use crate::problem::Problem;
 
 const MAX_KEY_LEN: usize = 255;
 
+/// The idempotency key that a client has sent, if any. It comes from [`parse_key`] or axum's `KeyHeader`.
+///
+/// Two clients can send the same key, so a call that has nothing else in its key needs a scope. Without one, it fails
+/// with [`Config`](idem_core::ErrorKind::Config) before it runs. A key such as `(tenant, key)` needs no scope.
+///
+/// ```
+/// use idem::{Error, http::ClientKey, idempotent};
+///
+/// #[idempotent(name = "invoices.create", scope = tenant, key = key)]
+/// async fn create_invoice(tenant: u64, key: ClientKey, cents: u64) -> Result<String, Error> {
+///     Ok(format!("invoice for {cents} cents"))
+/// }
+/// ```
+///
+/// If the key is missing or invalid, the call fails with [`InvalidKey`](idem_core::ErrorKind::InvalidKey). The stored
+/// key, the fingerprint and the serialized form are those of an `Option<String>`.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub struct ClientKey(pub(crate) Option<String>);
+
+impl ClientKey {
+    /// Returns the key as text that needs no scope, for a service that doesn't distinguish clients.
+    ///
+    /// **Anyone who knows or guesses a key can then get its result.**
+    #[must_use]
+    pub fn shared(self) -> Option<String> {
+        self.0
+    }
+
+    /// Returns whether the request had no key.
+    #[must_use]
+    pub fn is_missing(&self) -> bool {
+        self.0.is_none()
+    }
+}
+
+impl IdempotencyKey for ClientKey {
+    fn write_key(&self, key: &mut KeyWriter) {
+        key.client_part(self.0.as_deref());
+    }
+}
+
+impl Serialize for ClientKey {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.0.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for ClientKey {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Option::deserialize(deserializer).map(Self)
+    }
+}
+
+impl fmt::Debug for ClientKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ClientKey(..)")
+    }
+}
+
 /// Parses the values of a request's `Idempotency-Key` header, for frameworks that can't use the layer.
 ///
 /// Accepts a structured field string (RFC 9651), as the IETF draft specifies, and the bare text that most clients send.
-/// Returns `None` if there are no values.
+/// The key [is missing](ClientKey::is_missing) if there are no values.
 ///
 /// # Errors
 ///
 /// Fails if the header is repeated or malformed, or if the key is blank or longer than 255 characters.
-pub fn parse_key(values: impl IntoIterator<Item: AsRef<[u8]>>) -> Result<Option<String>, Problem> {
+pub fn parse_key(values: impl IntoIterator<Item: AsRef<[u8]>>) -> Result<ClientKey, Problem> {
+    parse_values(values).map(ClientKey)
+}
+
+pub(crate) fn parse_values(values: impl IntoIterator<Item: AsRef<[u8]>>) -> Result<Option<String>, Problem> {
     let mut values = values.into_iter();
     let Some(value) = values.next() else { return Ok(None) };
     let detail = match parse(value.as_ref().trim_ascii()) {
@@ -42,7 +108,7 @@ mod tests {
     use super::*;
 
     fn read_all(values: &[&str]) -> Option<String> {
-        parse_key(values).unwrap_or_else(|_| Some(String::new()))
+        parse_values(values).unwrap_or_else(|_| Some(String::new()))
     }
 
     #[test]

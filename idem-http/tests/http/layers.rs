@@ -139,7 +139,7 @@ async fn a_nested_idempotent_call_runs_once_when_its_request_runs_twice() {
 async fn key_header_problem_and_replayed_work_without_the_layer() {
     static ENGINE: std::sync::LazyLock<Engine> = std::sync::LazyLock::new(Engine::in_memory);
     let handler = async |State(shop): State<Shop>, KeyHeader(key): KeyHeader, cents: String| {
-        let charged = idem::with_engine(ENGINE.clone(), charge(shop, key, cents.parse().unwrap_or(0))).await?;
+        let charged = idem::with_engine(ENGINE.clone(), charge(shop, key.shared(), cents.parse().unwrap_or(0))).await?;
         Ok::<_, Problem>((Replayed(charged.is_replayed()), charged.to_string()))
     };
     let service = serve(Router::new().route("/", post(handler))).await;

@@ -9,6 +9,7 @@ mod adopters;
 mod allocations;
 mod at_most_once;
 mod between;
+mod client_keys;
 mod clients;
 mod comparison;
 mod context;

@@ -9,7 +9,7 @@ mod refund_protocol;
 mod refunds;
 
 use fleet::{Fleet, ORDERS};
-use protocol::Entry::{self, Function, Http, SecondEngine, Streams, Tx};
+use protocol::Entry::{self, ClientKey, Function, Http, SecondEngine, Streams, Tx};
 use protocol::Flaw::{BrokenUpload, NoPermission};
 use protocol::Layers;
 use protocol::Migration::{self, Move, Rename};
@@ -103,6 +103,7 @@ tests! {
     both_releases_share_http_with_an_inner_policy: upgrade(Http(Layers::CloneWithPolicy), Rename, Before);
     both_releases_share_uncompared_uploads: upgrade(Http(Layers::Uncompared), Rename, Before);
     both_releases_share_the_functions_behind_a_second_engine: upgrade(SecondEngine, Rename, Before);
+    both_releases_share_the_keys_of_clients: upgrade(ClientKey, Rename, Before);
     batches_share_a_table_with_the_previous_release: share_a_table();
 
     orders_run_once_in_every_phase_of_a_rename: migrate(Function, Rename);

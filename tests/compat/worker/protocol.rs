@@ -11,6 +11,8 @@ pub(crate) enum Entry {
     Http(Layers),
     /// A handler calls the function, and its layer has another engine than the current one.
     SecondEngine,
+    /// A handler passes its request's key to the function.
+    ClientKey,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]

@@ -34,3 +34,10 @@ pub(crate) fn ignore_put(layer: IdempotencyLayer) -> IdempotencyLayer {
 pub(crate) fn use_own_engine(layer: IdempotencyLayer) -> IdempotencyLayer {
     layer.override_current_engine()
 }
+
+pub(crate) type ClientKey = idem::http::ClientKey;
+
+/// Prepares a key for a function without a scope.
+pub(crate) fn share(key: ClientKey) -> Option<String> {
+    key.shared()
+}

@@ -47,6 +47,7 @@ async fn handle(config: &Config, engine: &Engine, pool: Option<&PgPool>, batch: 
         Entry::SecondEngine => {
             drop(join_all(all.map(|&order| handlers::behind_layer(engine, order, batch.fails))).await)
         }
+        Entry::ClientKey => drop(join_all(all.map(|&order| handlers::with_client_key(order, batch.fails))).await),
         Entry::Function | Entry::Tx => {
             let pool = pool.filter(|_| config.entry == Entry::Tx);
             join_all(all.map(|&order| orders::call(pool, is_renamed, order, batch.fails))).await;

@@ -30,3 +30,10 @@ pub(crate) fn ignore_put(layer: IdempotencyLayer) -> IdempotencyLayer {
 pub(crate) fn use_own_engine(layer: IdempotencyLayer) -> IdempotencyLayer {
     layer
 }
+
+pub(crate) type ClientKey = Option<String>;
+
+/// Any function accepts the key.
+pub(crate) fn share(key: ClientKey) -> Option<String> {
+    key
+}
