@@ -138,8 +138,8 @@ impl IdempotencyLayer<NameRequiredSeeChangelog> {
 
 /// # Common options
 impl<N> IdempotencyLayer<N> {
-    /// Sets the operation name, instead of an earlier one. Records are stored under it, so keep it stable, or migrate to a
-    /// new one with [`Fallback::renamed`](idem_core::Fallback::renamed).
+    /// Sets the operation name, instead of an earlier one. Records are stored under it, so keep it stable, or migrate
+    /// to a new one with [`Fallback::renamed`](idem_core::Fallback::renamed).
     ///
     /// Several routes can share a name. A key that is reused on another of them then fails with 422, because the path
     /// differs.
@@ -265,8 +265,9 @@ impl<N> IdempotencyLayer<N> {
 
     /// Sets the methods to protect, instead of the default or an earlier list. Other requests pass through.
     ///
-    /// The default is `POST` and `PATCH`, and a `PUT` or `DELETE` that has the key's [header](Self::header). Without that
-    /// header, those two pass through even if the key is [required](Self::required), so list them here to require it.
+    /// The default is `POST` and `PATCH`, and a `PUT` or `DELETE` that has the key's [header](Self::header). Without
+    /// that header, those two pass through even if the key is [required](Self::required), so list them here to require
+    /// it.
     ///
     /// A [`webhook`](Self::webhook) and a layer with [`compare_nothing`](Self::compare_nothing) ignore `PUT` and
     /// `DELETE` by default. They don't compare the method, so a `DELETE` with the key of a `POST` would never run.
@@ -356,8 +357,9 @@ impl<N> IdempotencyLayer<N> {
     /// `Release` or `Reject`. Under [`Policy::at_most_once`], so does any 5xx for which it returns `Release`. To allow
     /// a retry, put the verdict in the response's extensions.
     ///
-    /// A later function is added to the earlier ones, also on a clone or an inner layer. It prevails where it departs from
-    /// the default. Where it returns the default, an earlier verdict still applies if that lets fewer requests run.
+    /// A later function is added to the earlier ones, also on a clone or an inner layer. It prevails where it departs
+    /// from the default. Where it returns the default, an earlier verdict still applies if that lets fewer requests
+    /// run.
     #[must_use]
     pub fn verdict(self, verdict: fn(StatusCode) -> Verdict) -> Self {
         self.with_storage(|storage| storage.verdicts.push(verdict))
@@ -535,13 +537,13 @@ impl<N> IdempotencyLayer<N> {
         self.with(|config| config.task_locals.push(Arc::new(local)))
     }
 
-    /// Lets the annotated functions that the handler calls use the [engine](Engine::current) that they would use without
-    /// the layer, so that they share their records with other callers, such as a job.
+    /// Lets the annotated functions that the handler calls use the [engine](Engine::current) that they would use
+    /// without the layer, so that they share their records with other callers, such as a job.
     ///
-    /// You need this option or [`override_current_engine`](Self::override_current_engine) only if another engine than the
-    /// layer's is installed or current. Without either, such a function fails with
-    /// [`Config`](idem_core::ErrorKind::Config) before it runs, unless its attribute has `engine = …`. If you call both,
-    /// the later one applies.
+    /// You need this option or [`override_current_engine`](Self::override_current_engine) only if another engine than
+    /// the layer's is installed or current. Without either, such a function fails with
+    /// [`Config`](idem_core::ErrorKind::Config) before it runs, unless its attribute has `engine = …`. If you call
+    /// both, the later one applies.
     #[must_use]
     pub fn keep_current_engine(self) -> Self {
         self.with(|config| config.engine_choice = Some(EngineChoice::Current))
@@ -550,8 +552,8 @@ impl<N> IdempotencyLayer<N> {
     /// Lets the annotated functions that the handler calls use the layer's engine, even if another is installed or
     /// current. Use it if each tenant has a layer with an engine of its own.
     ///
-    /// **A function that is also called from elsewhere can then run once on each engine.** That includes a task that the
-    /// handler spawns, and a request whose [method](Self::methods) the layer ignores. To avoid that, use
+    /// **A function that is also called from elsewhere can then run once on each engine.** That includes a task that
+    /// the handler spawns, and a request whose [method](Self::methods) the layer ignores. To avoid that, use
     /// [`keep_current_engine`](Self::keep_current_engine).
     #[must_use]
     pub fn override_current_engine(self) -> Self {
@@ -572,8 +574,8 @@ impl<N> IdempotencyLayer<N> {
     ///
     /// # axum 0.7
     ///
-    /// **With axum 0.7, set this option.** Otherwise the layer sees only the stripped path, and cannot distinguish nested
-    /// routers.
+    /// **With axum 0.7, set this option.** Otherwise the layer sees only the stripped path, and cannot distinguish
+    /// nested routers.
     ///
     /// ```
     /// # use axum07 as axum;
@@ -585,8 +587,8 @@ impl<N> IdempotencyLayer<N> {
     ///     .route(|request| (None, request.extensions.get().map(|OriginalUri(uri)| uri)));
     /// ```
     ///
-    /// While you roll this option out, a process without it responds with 422 to a duplicate whose record has the prefix.
-    /// After you upgrade to axum 0.8, keep the option until the records from before you added it have expired.
+    /// While you roll this option out, a process without it responds with 422 to a duplicate whose record has the
+    /// prefix. After you upgrade to axum 0.8, keep the option until the records from before you added it have expired.
     #[must_use]
     pub fn route(self, find: impl Fn(&Parts) -> (Option<&str>, Option<&Uri>) + Send + Sync + 'static) -> Self {
         self.with(|config| config.route = Some(Arc::new(find)))

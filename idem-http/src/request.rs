@@ -14,7 +14,8 @@ impl Config {
 
     /// Returns the other URIs that an existing fingerprint may have been computed from, before `route` was set.
     ///
-    /// Without that option there are none, because `/b/a` stripped to `/a` would match the record of a request for `/a`.
+    /// Without that option there are none, because `/b/a` stripped to `/a` would match the record of a request for
+    /// `/a`.
     pub(crate) fn other_uris<'a>(&self, parts: &'a Parts) -> Vec<&'a Uri> {
         if self.route.is_none() {
             return Vec::new();
