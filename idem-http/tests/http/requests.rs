@@ -21,9 +21,10 @@ async fn a_key_is_bound_to_its_request() {
         send(service.post("/charges?now", "k").json(&json!({"cents": 5}))).await.assert_problem(422, "mismatch");
         send(service.post("/charges", "k").body(r#"{"cents":5}"#)).await.assert_problem(422, "mismatch");
         assert_eq!(service.runs(), 1);
-        // On another route it is another key. On another order of one route it is a mistake.
-        assert_eq!(send(service.post("/orders/1/capture", "k")).await.text(), "2");
-        send(service.post("/orders/2/capture", "k")).await.assert_problem(422, "mismatch");
+        // It is a mistake on another route with the same name, and on another order of one route.
+        send(service.post("/orders/1/capture", "k")).await.assert_problem(422, "mismatch");
+        assert_eq!(send(service.post("/orders/1/capture", "capture")).await.text(), "2");
+        send(service.post("/orders/2/capture", "capture")).await.assert_problem(422, "mismatch");
     })
     .await;
 }

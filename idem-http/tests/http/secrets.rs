@@ -42,8 +42,8 @@ async fn no_log_line_and_no_problem_shows_a_key_a_scope_or_a_payload() {
         ("/unsure", "canary-key", "canary-payload"),
         ("/unsure", "canary-key", "canary-payload"),
         ("/unsure", "canary-key", "canary-other"),
-        ("/echo", "canary-key", "canary-payload"),
-        ("/echo", "canary-key", "canary-other"),
+        ("/echo", "canary-echo", "canary-payload"),
+        ("/echo", "canary-echo", "canary-other"),
         ("/echo", "canary,key", "canary-payload"),
     ] {
         let answer = ask(path, key, body).await;

@@ -30,12 +30,11 @@ async fn a_request_costs_two_commands_and_a_replay_one() {
 }
 
 #[tokio::test]
-async fn default_names_and_inner_layers_cost_a_few_more_commands() {
-    assert_commands(|layer| routes().route_layer(layer), 7, 3).await;
+async fn an_inner_layer_with_a_record_costs_a_few_more_commands() {
     // An inner layer with its own record adds a claim and a release. Claiming the released outer record takes two
     // commands.
     let nested = |inner: IdempotencyLayer, outer| routes().route_layer(inner).route_layer(outer);
-    assert_commands(|layer| nested(layer.clone(), layer.name("shop")), 2, 1).await;
+    assert_commands(|layer| nested(layer.clone(), layer), 2, 1).await;
     assert_commands(|layer| nested(layer.clone().name("shop").policy(Policy::inherit()), layer.name("shop")), 4, 4)
         .await;
 }
@@ -67,8 +66,8 @@ async fn a_response_takes_hardly_more_than_its_size() {
     let kept = server.command(&["STRLEN", "idem:{http:acme:k}"]).expect("STRLEN").int().expect("a size");
     assert!((1 << 20..(1 << 20) + 200).contains(&kept), "{kept}");
     // Readable, as an operator sees it.
-    service.charge("k", 5).await;
-    let text = server.command(&["GET", "idem:{http:acme:k}"]).expect("GET").text().expect("text");
+    service.charge("j", 5).await;
+    let text = server.command(&["GET", "idem:{http:acme:j}"]).expect("GET").text().expect("text");
     let response = &text[40..];
     assert!(response.starts_with("201 19\n") && response.ends_with("\n\n{\"cents\":5,\"run\":2}"), "{response}");
 }

@@ -58,8 +58,9 @@ fn handlers() -> Router<Shop> {
 }
 
 async fn fetch(client: &Client, url: String, has_key: bool) -> (StatusCode, HeaderMap, Option<HeaderMap>, Bytes) {
+    let key = format!("{KEY} for {url}");
     let request = client.post(url).header("te", "trailers").body("payload");
-    let request = if has_key { request.header("idempotency-key", KEY) } else { request };
+    let request = if has_key { request.header("idempotency-key", key) } else { request };
     let (mut head, body) = http::Response::from(request.send().await.expect("a response")).into_parts();
     head.headers.remove("date");
     let body = body.collect().await.expect("a body");

@@ -112,7 +112,7 @@ async fn only_an_explicit_retention_shortens_the_preset() {
         (shared().webhook().policy(week), 7),
         (shared().policy(week).webhook(), 7),
         (shared().policy(week).webhook().policy(Policy::inherit()), 7),
-        (IdempotencyLayer::shared(&lasting).name("http").webhook().policy(refusing), 90),
+        (IdempotencyLayer::shared(&lasting).name("refusing").webhook().policy(refusing), 90),
         (IdempotencyLayer::shared(&lasting).name("http").webhook(), 90),
     ] {
         let app = counter().layer(layer);
