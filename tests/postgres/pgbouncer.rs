@@ -43,7 +43,7 @@ async fn in_the_manuals_setup_the_services_queries_get_their_own_answers_beside_
         tokio::join!(join_all(calls), query_like_a_service(&pool));
         assert_eq!(db.count("*").await, 40);
 
-        db.run("UPDATE idem_records SET expires_at = now() - interval '1 hour'").await;
+        db.run("UPDATE idem_records SET expires_at = now() - interval '1 minute'").await;
         pool.execute("CALL idem_sweep()").await.unwrap();
         assert_eq!(db.number("SELECT count(*) FROM idem_records").await, 0);
     }

@@ -89,7 +89,8 @@ impl Sweep {
 
 impl Drop for Sweep {
     fn drop(&mut self) {
-        let pause = if self.has_failed { INTERVAL } else { self.started_at.elapsed() * PAUSE };
+        // A sweep can seem to take hours if its runtime stops between calls.
+        let pause = if self.has_failed { INTERVAL } else { INTERVAL.min(self.started_at.elapsed() * PAUSE) };
         let mut state = lock(&self.state);
         state.is_running = false;
         state.paused_until = Some(Instant::now() + pause);
