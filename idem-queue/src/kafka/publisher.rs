@@ -23,8 +23,8 @@ type Create<C> = dyn Fn() -> KafkaResult<FutureProducer<C>> + Send + Sync;
 /// is busy. If Java producers write the same keys to the topic, set `partitioner=murmur2_random` to match their
 /// partitions.
 ///
-/// A tombstone that you forward from a [`Kafka`](crate::Kafka) source stays a tombstone. The outbox stores it as an empty
-/// value.
+/// A tombstone that you forward from a [`Kafka`](crate::Kafka) source stays a tombstone. The outbox cannot store
+/// one, so its `enqueue` fails.
 pub struct KafkaPublisher<C: ClientContext + 'static = DefaultClientContext> {
     producer: Mutex<FutureProducer<C>>,
     create: Option<Box<Create<C>>>,

@@ -1,19 +1,19 @@
 //! Inserts a message in the caller's transaction.
 
-use super::driver::{self as sqlx, PgConnection};
+use super::driver::{self as sqlx, Connection as _, Executor as _, PgConnection};
 use crate::message::Message;
 
 const INSERT: &str = "
     INSERT INTO idem_outbox (destination, message_id, key, payload, header_names, header_values)
     VALUES ($1, coalesce($2, gen_random_uuid()::text), $3, $4, $5, $6) RETURNING message_id";
+/// Fails with `NO_TRANSACTION` outside a transaction, and otherwise changes nothing.
+const PROBE: &str = "SAVEPOINT idem_enqueue; RELEASE idem_enqueue";
+const NO_TRANSACTION: &str = "25P01";
 
 /// Adds `message` to the outbox in the transaction `tx`, and returns its id. A message without an id gets a UUID.
 ///
 /// `destination` is the stream, topic or routing key. Messages with the same destination and key are published [in
 /// order](crate::outbox#ordering).
-///
-/// **Behind pgbouncer, always call this in a transaction**, even with `max_prepared_statements`. Its statement is
-/// unnamed, so outside a transaction, pgbouncer can run another client's statement in its place.
 ///
 /// While a migration locks the table, each call waits and holds its connection, even if it is cancelled. To keep the
 /// pool free for other queries, give the transaction a short `SET LOCAL lock_timeout`, which limits its other lock
@@ -21,7 +21,11 @@ const INSERT: &str = "
 ///
 /// # Errors
 ///
-/// Fails if the insert fails, or unless the destination, the id and each header name are 1 to 255 bytes long.
+/// Fails if the insert fails. It also fails in these cases, which leave the transaction usable:
+///
+/// - The connection has no open transaction.
+/// - The destination, the id or a header's name is empty, is longer than 255 bytes, or contains NUL.
+/// - The message is a Kafka tombstone, which the table cannot tell from an empty value.
 ///
 /// # Examples
 ///
@@ -38,17 +42,22 @@ const INSERT: &str = "
 pub async fn enqueue(tx: &mut PgConnection, destination: &str, message: &Message) -> Result<String, sqlx::Error> {
     let (names, values): (Vec<&str>, Vec<&[u8]>) =
         message.headers.iter().map(|(name, value)| (&name[..], &value[..])).unzip();
-    // Check the lengths here, because violating the table's constraint would abort the caller's transaction, and
-    // Postgres would quote the payload in its error.
+    // Check the text here, because Postgres would abort the caller's transaction, and could quote the payload in its
+    // error.
     if names
         .iter()
         .copied()
         .chain([destination])
         .chain(message.id.as_deref())
-        .any(|text| !(1..=255).contains(&text.len()))
+        .any(|text| !(1..=255).contains(&text.len()) || text.contains('\0'))
     {
-        return Err(sqlx::Error::Encode("an outbox destination, id or header name must be 1 to 255 bytes long".into()));
+        let rule = "an outbox destination, id or header name must be 1 to 255 bytes long, without NUL";
+        return Err(sqlx::Error::Encode(rule.into()));
     }
+    if message.is_tombstone && message.payload.is_empty() {
+        return Err(sqlx::Error::Encode("the outbox cannot store a Kafka tombstone; publish it directly".into()));
+    }
+    require_transaction(tx).await?;
     // Every outbox statement is unnamed, because pgbouncer can give each transaction a different server connection.
     sqlx::query_scalar(INSERT)
         .persistent(false)
@@ -60,4 +69,17 @@ pub async fn enqueue(tx: &mut PgConnection, destination: &str, message: &Message
         .bind(values)
         .fetch_one(tx)
         .await
+}
+
+async fn require_transaction(connection: &mut PgConnection) -> Result<(), sqlx::Error> {
+    if connection.is_in_transaction() {
+        return Ok(());
+    }
+    // sqlx does not count a transaction that a plain `BEGIN` has started.
+    match connection.execute(PROBE).await {
+        Err(sqlx::Error::Database(error)) if error.code().as_deref() == Some(NO_TRANSACTION) => {
+            Err(sqlx::Error::Configuration("`enqueue` needs an open transaction; call `begin()` and pass it".into()))
+        }
+        result => result.map(drop),
+    }
 }
