@@ -1,8 +1,8 @@
 //! A transactional outbox for Postgres.
 //!
 //! `enqueue` inserts a message in the caller's transaction, so the message exists only if that transaction commits. A
-//! `Relay` then publishes it at least once, always with the same id, which consumers use as the idempotency key. Add
-//! [`SCHEMA`] to your migrations first. It requires Postgres 13 or later.
+//! `Relay` then publishes it at least once, always with the same id, which consumers use as the idempotency key. Apply
+//! [`SCHEMA`] first. It requires Postgres 13 or later.
 //!
 //! # Versions of sqlx
 //!
@@ -43,13 +43,21 @@
 #[cfg(feature = "outbox")]
 pub use sqlx_08::{Relay, enqueue};
 
-/// The SQL that creates the `idem_outbox` table.
+/// The SQL script that creates the `idem_outbox` table.
 ///
-/// Run it once, as a migration, and not at every startup. Even if the index exists, its `CREATE INDEX IF NOT EXISTS`
-/// waits for a lock on the table until every transaction that has written to it ends, and `enqueue` waits behind it.
+/// It is safe to run at every startup, from many processes at once and under load. It installs into the first schema of
+/// the `search_path`, and fails if a new table would hide one to which the role can write.
+///
+/// Its text can change between releases, so do not pass this constant to a migration tool. Copy `outbox.sql` instead.
+///
+/// When the script creates the table, it revokes the default privileges of `anon` and `authenticated`, which are the
+/// roles of Supabase's public API. Restoring a dump grants them again, so revoke them afterwards.
 ///
 /// If a logical publication will include the table, as one `FOR ALL TABLES` does, create it on the subscribers first.
 pub const SCHEMA: &str = include_str!("../outbox.sql");
+
+/// The relay's module path names the sqlx version, and a log filter should not depend on that.
+const LOG_TARGET: &str = "idem_queue::outbox::relay";
 
 // The files in `outbox/` are compiled once per sqlx version, which they import as `driver`.
 #[cfg(feature = "outbox")]
@@ -57,8 +65,10 @@ pub const SCHEMA: &str = include_str!("../outbox.sql");
 mod sqlx_08 {
     use ::sqlx as driver;
 
+    mod age;
     mod checkout;
     mod insert;
+    mod migrations;
     mod plan;
     mod publish;
     mod relay;
@@ -81,8 +91,10 @@ mod sqlx_08 {
 pub mod sqlx_09 {
     use ::sqlx_09 as driver;
 
+    mod age;
     mod checkout;
     mod insert;
+    mod migrations;
     mod plan;
     mod publish;
     mod relay;

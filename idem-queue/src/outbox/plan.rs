@@ -25,10 +25,11 @@ const LIFETIME: Duration = Duration::from_secs(1);
 const SCAN_PAUSE: f64 = 5.0;
 
 /// The fast path, which avoids a scan. Returns the lowest ids, or null if any row has been postponed for a retry. Rows
-/// can commit out of id order, so the query always starts at the beginning of the table.
+/// can commit out of id order, so the query always starts at the beginning of the table. While an old snapshot is open,
+/// it has to pass every row that has been deleted since then, so it returns enough ids for many rounds.
 const FIRST: &str = "
     SELECT CASE WHEN (SELECT max(retry_at) FROM idem_outbox) = '-infinity'
-                THEN ARRAY(SELECT id FROM idem_outbox ORDER BY id LIMIT 1000) END";
+                THEN ARRAY(SELECT id FROM idem_outbox ORDER BY id LIMIT 10000) END";
 /// Returns the new rows that nothing blocks, the retries that are due, and the query's own duration. `$1` lists locked
 /// rows.
 ///

@@ -8,8 +8,9 @@ use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::join_all;
-use tokio::time::{Instant, timeout};
+use futures_util::future::{join, join_all};
+use tokio::sync::SetOnce;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::rows::{Failure, OrderKey, Row};
 use crate::error::QueueError;
@@ -18,6 +19,8 @@ use crate::source::Publisher;
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(10);
 /// No publish starts later than this into a round, so that the round ends before its transaction times out.
 const LAST_START: Duration = Duration::from_secs(2);
+/// How long a publish may take although its round has been interrupted. Abandoning it can cause a duplicate.
+const GRACE: Duration = Duration::from_millis(400);
 
 #[derive(Default)]
 pub(super) struct Report {
@@ -29,12 +32,13 @@ pub(super) struct Report {
     pub(super) remaining: Vec<i64>,
 }
 
-pub(super) async fn publish(publisher: &impl Publisher, mut rows: Vec<Row>) -> Report {
+/// Publishes `rows`. Once `interrupt` is set, no further publish starts, and those that are slow fail.
+pub(super) async fn publish(publisher: &impl Publisher, mut rows: Vec<Row>, interrupt: &SetOnce<()>) -> Report {
     let mut report = Report::default();
     let start = Instant::now();
-    while !rows.is_empty() && start.elapsed() < LAST_START {
+    while !rows.is_empty() && start.elapsed() < LAST_START && !interrupt.initialized() {
         let batches = take_batches(&mut rows);
-        let results = join_all(batches.iter().map(|batch| send(publisher, batch))).await;
+        let results = join_all(batches.iter().map(|batch| send(publisher, batch, interrupt))).await;
         for (batch, result) in batches.iter().zip(results) {
             let ids = batch.iter().map(|row| row.id);
             if let Err(error) = result {
@@ -61,10 +65,17 @@ fn take_batches(rows: &mut Vec<Row>) -> Vec<Vec<Row>> {
     batches.into_values().collect()
 }
 
-async fn send(publisher: &impl Publisher, batch: &[Row]) -> Result<(), QueueError> {
+async fn send(publisher: &impl Publisher, batch: &[Row], interrupt: &SetOnce<()>) -> Result<(), QueueError> {
     let messages: Vec<_> = batch.iter().map(|row| row.message.clone()).collect();
     let confirmed = AssertUnwindSafe(async { publisher.publish(&batch[0].destination, &messages).await });
-    match timeout(PUBLISH_TIMEOUT, confirmed.catch_unwind()).await {
+    let result = tokio::select! {
+        biased;
+        result = timeout(PUBLISH_TIMEOUT, confirmed.catch_unwind()) => result,
+        _ = join(interrupt.wait(), sleep(GRACE)) => {
+            return Err(QueueError::client("the broker had not confirmed the publish, and a migration was waiting"));
+        }
+    };
+    match result {
         Ok(Ok(result)) => result,
         Ok(Err(_)) => Err(QueueError::client("the publisher panicked")),
         Err(_) => Err(QueueError::client("the broker did not confirm the publish in time")),

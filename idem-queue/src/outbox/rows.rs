@@ -19,9 +19,11 @@ const LOCK: &str = "
     SELECT id, destination, message_id, key, payload, header_names[:], header_values[:], failures
     FROM idem_outbox WHERE id = ANY ($1) FOR UPDATE SKIP LOCKED";
 const DELETE: &str = "DELETE FROM idem_outbox WHERE id = ANY ($1)";
+/// Postpones all rows of a round at once, because a migration may be waiting. `$2` and `$3` have an element for each id.
 const POSTPONE: &str = "
     UPDATE idem_outbox
-    SET failures = failures + 1, retry_at = clock_timestamp() + make_interval(secs => $2), last_error = $3
+    SET failures = failures + 1, last_error = $3[array_position($1, id)],
+        retry_at = clock_timestamp() + make_interval(secs => $2[array_position($1, id)])
     WHERE id = ANY ($1)";
 
 /// A digest of a destination and a key. Rows that share it are published in order.
@@ -64,16 +66,14 @@ pub(super) async fn lock(tx: &mut PgConnection, ids: Vec<i64>) -> Result<HashMap
 }
 
 pub(super) async fn settle(tx: &mut PgConnection, published: &[i64], failed: &[Failure]) -> Result<(), sqlx::Error> {
-    for Failure { ids, earlier_failures, error } in failed {
-        let delay_seconds = Backoff::DEFAULT.delay(*earlier_failures).as_secs_f64();
-        let last_error = error.to_string().replace('\0', "");
-        sqlx::query(POSTPONE)
-            .persistent(false)
-            .bind(ids)
-            .bind(delay_seconds)
-            .bind(last_error)
-            .execute(&mut *tx)
-            .await?;
+    if !failed.is_empty() {
+        let (mut ids, mut delays, mut errors) = (Vec::<i64>::new(), Vec::new(), Vec::new());
+        for failure in failed {
+            ids.extend(&failure.ids);
+            delays.resize(ids.len(), Backoff::DEFAULT.delay(failure.earlier_failures).as_secs_f64());
+            errors.resize(ids.len(), failure.error.to_string().replace('\0', ""));
+        }
+        sqlx::query(POSTPONE).persistent(false).bind(ids).bind(delays).bind(errors).execute(&mut *tx).await?;
     }
     if !published.is_empty() {
         sqlx::query(DELETE).persistent(false).bind(published).execute(tx).await?;

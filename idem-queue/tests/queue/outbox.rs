@@ -1,9 +1,13 @@
 //! The outbox on a real Postgres, relayed to Redis Streams.
 
+mod migrations;
 mod order;
 mod pool;
+mod refusals;
 mod rows;
+mod schema;
 mod shutdown;
+mod snapshots;
 
 use std::cell::Cell;
 use std::future::pending;
@@ -42,7 +46,11 @@ impl Outbox {
     }
 
     async fn rows(&self) -> i64 {
-        sqlx::query_scalar("SELECT count(*) FROM idem_outbox").fetch_one(&self.pool).await.unwrap()
+        self.number("SELECT count(*) FROM idem_outbox").await
+    }
+
+    async fn number(&self, query: &str) -> i64 {
+        sqlx::query_scalar(query).fetch_one(&self.pool).await.unwrap()
     }
 
     async fn execute(&self, sql: &str) {

@@ -93,7 +93,7 @@ async fn a_round_limits_its_wait_for_locks_unless_the_session_has_a_shorter_limi
     outbox.execute(spy).await;
     let pool = PgPoolOptions::new().max_connections(1).connect(&outbox.postgres.url()).await.unwrap();
     let text = async |sql: &str| sqlx::query_scalar::<_, String>(sql).fetch_one(&pool).await.unwrap();
-    for (session, round) in [("0", "55s"), ("4500ms", "4500ms"), ("54s", "54s"), ("1min", "55s"), ("2d", "55s")] {
+    for (session, round) in [("0", "1s"), ("450ms", "450ms"), ("1001ms", "1s"), ("2d", "1s")] {
         sqlx::raw_sql(&format!("SET lock_timeout = '{session}'")).execute(&pool).await.unwrap();
         outbox.commit(&numbers(1)).await;
         relay(&pool).run(until(async || outbox.rows().await == 0)).await.unwrap();

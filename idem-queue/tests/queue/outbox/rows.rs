@@ -129,3 +129,24 @@ async fn the_documented_insert_preserves_json_in_an_untyped_string() {
     outbox.drain().await;
     assert_eq!(peek(outbox.broker.source().await, 1).await[0].payload, json);
 }
+
+#[tokio::test]
+async fn rows_that_fail_in_one_round_each_get_their_own_error_and_backoff() {
+    struct Naming;
+
+    impl Publisher for Naming {
+        async fn publish(&self, destination: &str, _: &[Message]) -> Result<(), QueueError> {
+            Err(QueueError::client(format!("no {destination}")))
+        }
+    }
+
+    let Some(outbox) = Outbox::start().await else { return };
+    let insert = "INSERT INTO idem_outbox (destination, payload, failures)
+                  SELECT chr(97 + n % 3), '', n % 3 / 2 * 9 FROM generate_series(1, 60) n";
+    outbox.execute(insert).await;
+    Relay::new(outbox.pool.clone(), Naming).run(async {}).await.unwrap();
+    // A delay is random, up to a second after the first failure and up to a minute after the tenth.
+    let rows = "SELECT destination, right(last_error, 4), failures, max(retry_at) > now() + interval '2 s'
+                FROM idem_outbox GROUP BY 1, 2, 3 ORDER BY 1";
+    assert_eq!(outbox.postgres.psql(rows).unwrap(), "a|no a|1|f\nb|no b|1|f\nc|no c|10|t");
+}
