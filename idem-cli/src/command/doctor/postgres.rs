@@ -22,8 +22,9 @@ const HAS_UNSWEPT_ROWS: &str = "
     SET LOCAL statement_timeout = '2s'; SET LOCAL enable_seqscan = off; SET LOCAL jit = off;
     SELECT EXISTS (SELECT FROM idem_records WHERE expires_at < now() - interval '1 day')";
 
-const SCHEDULE_SWEEP: &str = "Some records expired more than a day ago and have not been deleted, so `idem_records` \
-    keeps growing. Run `CALL idem_sweep()` about once an hour, with the service's search_path.";
+const SCHEDULE_SWEEP: &str = "Some records expired more than a day ago and have not been deleted. A \
+    `PostgresStore` deletes them only while it gets calls, so run `CALL idem_sweep()` with the service's search_path. \
+    If the service uses `tx` with another store, schedule that about once an hour.";
 
 /// Returns whether the store's commits wait for a standby that is not connected.
 ///
