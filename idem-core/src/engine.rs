@@ -34,10 +34,11 @@ use self::fallback::Source;
 use self::names::Names;
 use self::renewer::Renewer;
 use crate::policy::Policy;
+use crate::protocol::OnCrash;
 use crate::site::{NameError, Site};
 use crate::store::client::Client;
 use crate::store::none::NoStore;
-use crate::store::{Cause, NotReady};
+use crate::store::{Cause, Flaw, NotReady};
 use crate::telemetry::instruments::Instrumentation;
 
 /// The timeout of the readiness check.
@@ -112,8 +113,11 @@ impl Engine {
     ///
     /// The check times out after ten seconds, regardless of [`store_timeout`](crate::EngineBuilder::store_timeout).
     /// Within that time, a connection to Redis that times out is tried once more, whereas a refused one fails at once.
-    /// Settings that could lose records only produce a warning, so install your logger or subscriber first. A custom
-    /// store is checked only if it implements `Store::ready` or `RecordStore::check_ready`.
+    /// A custom store is checked only if it implements `Store::ready` or `RecordStore::check_ready`.
+    ///
+    /// If Redis evicts records, the check fails if the engine's policy has [`at_most_once`](Policy::at_most_once) or
+    /// [`OnCrash::Refuse`], and otherwise logs a warning. It cannot see the policy of a function or a layer, so pass
+    /// that to [`preflight_for`](Self::preflight_for). A fallback's store may evict records.
     ///
     /// The check fails if the server's version, settings or permissions rule out the engine's
     /// [`claim_durability`](Policy::claim_durability), but not if a replica is down.
@@ -135,16 +139,24 @@ impl Engine {
     /// This method is cancel safe. Later calls reuse any connections that it opened.
     pub async fn ready(&self) -> Result<(), NotReady> {
         let deadline = tokio::time::Instant::now() + READY_TIMEOUT;
-        self.check_stores().await?;
+        self.check_stores(self.policy()).await?;
         Ok(tokio::time::timeout_at(deadline, self.check_claim_level()).await.unwrap_or(Ok(()))?)
     }
 
-    async fn check_stores(&self) -> Result<(), NotReady> {
+    /// Checks that the stores can serve calls under `policy`.
+    async fn check_stores(&self, policy: Policy) -> Result<(), NotReady> {
         let deadline = tokio::time::Instant::now() + READY_TIMEOUT;
-        self.store().ready(deadline).await?;
+        if let Err(cause) = self.store().ready(deadline).await
+            && !(policy.get_on_crash() == OnCrash::Rerun && matches!(cause.downcast_ref(), Some(Flaw::Evicts(_))))
+        {
+            return Err(cause.into());
+        }
         for fallback in self.fallback_engines() {
-            let ready = fallback.store().ready(deadline).await;
-            ready.map_err(|cause| Cause::from(format!("the fallback store is not ready: {cause}")))?;
+            if let Err(cause) = fallback.store().ready(deadline).await
+                && !cause.is::<Flaw>()
+            {
+                return Err(Cause::from(format!("the fallback store is not ready: {cause}")).into());
+            }
         }
         Ok(())
     }

@@ -10,8 +10,9 @@
 --          outcome up first
 -- ARGV[5]  the maximum number of attempts, in base 64, or '' for no limit
 -- ARGV[6]  the TTL of an unknown outcome, in ms
--- ARGV[7]  optional: how long after an attempt's lease has expired the call may look its outcome up, in ms. It
+-- ARGV[7]  how long after an attempt's lease has expired the call may look its outcome up, in ms, or ''. It
 --          overrides ARGV[4]
+-- ARGV[8]  optional: 'existing' if a new key must not be claimed, because its record may have been evicted
 --
 -- Replies:
 --   {'acquired', record}  the call holds the claim. It measures the lease from when it first sent the request, and runs
@@ -24,13 +25,18 @@
 --   'stale'               this is a delayed copy of the latest claim, which its call has already given up. A copy of an
 --                         older claim is granted like a new one, and runs nothing because its call has ended
 --   'exhausted'           the maximum number of attempts is reached. The last one may have had its side effect
+--   'new'                 the key is new, and ARGV[8] forbids claiming it. Only the Redis store has this reply
 --   {'corrupt', kind}     the value is not a valid record
 
 local key, first_record, ttl, lease = KEYS[1], ARGV[1], ARGV[2], ARGV[3]
 local on_crash, max_attempts, unknown_ttl = ARGV[4], ARGV[5], ARGV[6]
+local refuses_new_key = ARGV[8] == 'existing'
 
 local raw = redis.call('GET', key)
 if not raw then
+  if refuses_new_key then
+    return 'new'
+  end
   redis.call('SET', key, first_record, 'PX', ttl)
   return {'acquired', first_record}
 end
@@ -56,7 +62,7 @@ end
 local request = split(first_record)
 -- The record has the request's token if an earlier copy of this request was granted, and its reply was lost or late.
 local is_own = record.token == request.token
-local recover_after = ARGV[7]
+local recover_after = ARGV[7] ~= '' and ARGV[7]
 if recover_after then
   -- A key that an operator has blocked has no lease from which to count.
   local is_blocked = record.state == UNKNOWN and record.floor == BLOCKED_FLOOR
@@ -74,6 +80,10 @@ end
 -- in `claim_unfinished`.
 local origin
 if record.state == RELEASED then
+  -- A withdrawn claim leaves such a record on any key, so it says no more about the past than a missing one.
+  if refuses_new_key and record.attempt == NO_ATTEMPTS and not is_bound then
+    return 'new'
+  end
   -- This includes AFTER_TAKEOVER, because the call that took over has already decided that running again is safe.
   origin = record.origin
 elseif record.state == UNKNOWN then

@@ -65,6 +65,21 @@ impl Info {
         matches!(self.field("role"), Some("slave" | "replica"))
     }
 
+    /// Returns the server's `maxmemory-policy`, unless that is `noeviction` or hidden.
+    pub(crate) fn eviction_policy(&self) -> Option<&str> {
+        self.field("maxmemory_policy").filter(|policy| *policy != "noeviction")
+    }
+
+    /// Whether the server is known to evict records when it is full. Without a `maxmemory`, it is never full.
+    pub(crate) fn evicts(&self) -> bool {
+        self.eviction_policy().is_some() && self.number("maxmemory").is_some_and(|bytes| bytes > 0)
+    }
+
+    /// Whether the server is known to be a primary whose recent writes exist only in its memory.
+    pub(crate) fn is_volatile(&self) -> bool {
+        !self.is_replica() && ["aof_enabled", "connected_slaves"].iter().all(|name| self.number(name) == Some(0))
+    }
+
     /// Whether the server's version supports `SET … IFEQ`. Simply trying the command would send the result twice
     /// whenever it is unsupported. Worse, a Redis-compatible server that ignores unknown options would overwrite
     /// another attempt's record.

@@ -8,7 +8,6 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::connection::{Connection, MAX_BACKOFF, Node, Purpose};
 use crate::error::{RedisCause, RequestError};
-use crate::info::{Info, text};
 use crate::keyspace::Keyspace;
 use crate::topology::Topology;
 
@@ -79,7 +78,6 @@ async fn check_node(topology: &Topology, keyspace: &Keyspace, node: &Node) -> Re
     if topology.is_cluster() {
         check_asking(&route.connection, key).await;
     }
-    check_eviction(&route.connection).await;
     Ok(())
 }
 
@@ -93,17 +91,5 @@ async fn check_asking(connection: &Connection, key: &str) {
     let replies = connection.send_adjacent([redis::cmd("ASKING"), redis::cmd("PTTL").arg(key).take()]).await;
     if matches!(replies.first(), Some(Err(RequestError::Code("NOPERM")))) {
         tracing::warn!("calls will fail while their slot is migrating: grant the Redis user +asking");
-    }
-}
-
-async fn check_eviction(connection: &Connection) {
-    let memory = Info(connection.send(redis::cmd("INFO").arg("memory").take()).await.map(text).unwrap_or_default());
-    if let Some(policy) = memory.field("maxmemory_policy").filter(|policy| *policy != "noeviction") {
-        tracing::warn!(
-            policy,
-            "the Redis server may evict records, which lets duplicates run again: set maxmemory-policy to noeviction, \
-             but first make sure that it has free memory and is not also a cache, because a full server then refuses \
-             all writes"
-        );
     }
 }

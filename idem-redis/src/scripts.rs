@@ -18,7 +18,7 @@ use crate::error::RequestError;
 use crate::topology::Route;
 
 pub(crate) use amend::amend;
-pub(crate) use claim::claim;
+pub(crate) use claim::{claim, claim_existing};
 pub(crate) use complete::complete;
 pub(crate) use confirm::confirm;
 pub(crate) use inspect::inspect_all;

@@ -66,18 +66,20 @@ fn a_suspect_url_or_prefix_causes_one_warning() {
     let (server, _, shell) = redis();
     server.accepts(&["XGROUP", "CREATE", "q", "g", "0", "MKSTREAM"]).unwrap();
     for (code, line, expected) in [
-        (0, r#"idem doctor --url "$IDEM_URL?ssl=true&password=hunter2""#, "not encrypted"),
-        (3, r#"idem ls --url "$IDEM_URL?tls=1""#, "not encrypted"),
-        (0, r#"idem redrive redis q --group g --broker "$IDEM_URL?ssl=true""#, "not encrypted"),
+        (0, r#"idem doctor --url "$IDEM_URL?password=hunter2""#, "is ignored"),
+        (3, r#"idem ls --url "$IDEM_URL?timeout=1""#, "is ignored"),
+        (0, r#"idem redrive redis q --group g --broker "$IDEM_URL?timeout=1""#, "is ignored"),
         (0, r#"IDEM_PREFIX='"app"' idem doctor --json"#, "prefix includes quotes"),
         (3, r#"IDEM_PREFIX='"app"' idem show pay::a"#, "prefix includes quotes"),
         // The store is not ready, because the server is not a cluster node.
-        (1, r#"IDEM_SEEDS="$IDEM_URL?ssl=true" idem doctor"#, "not encrypted"),
+        (1, r#"IDEM_SEEDS="$IDEM_URL?timeout=1" idem doctor"#, "is ignored"),
     ] {
         let text = shell.exits(code, line);
         assert!(text.matches(expected).count() == 1 && !text.contains("hunter2"), "{line}\n{text}");
     }
-    shell.prints(3, r#"idem ls --url "$IDEM_URL?db=2""#, &format!("No matching records in {} (prefix", shell.url));
+    shell.prints(3, r#"idem ls --url "$IDEM_URL?db=0""#, &format!("No matching records in {} (prefix", shell.url));
+    shell.prints(2, r#"idem ls --url "$IDEM_URL?db=2""#, "delete the parameter");
+    shell.prints(2, r#"idem redrive redis q --group g --broker "$IDEM_URL?ssl=true""#, "rediss://");
 }
 
 #[test]

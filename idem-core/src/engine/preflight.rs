@@ -33,8 +33,8 @@ impl Engine {
     ///
     /// # Errors
     ///
-    /// Returns [`NotReady`] if the store is unreachable, denies a command that calls need, or cannot provide the
-    /// durability level until its setup changes.
+    /// Returns [`NotReady`] if the store is unreachable, denies a command that calls need, would refuse new keys
+    /// because it evicts records, or cannot provide the durability level until its setup changes.
     ///
     /// # Cancellation
     ///
@@ -51,7 +51,7 @@ impl Engine {
     pub async fn preflight_for(&self, policy: Policy) -> Result<Preflight, NotReady> {
         let policy = policy.inherit_from(self.policy());
         policy.check_for(|level| self.store().backend().supports(level)).map_err(Cause::from)?;
-        self.check_stores().await?;
+        self.check_stores(policy).await?;
         let mut report = self.grade_policy(policy).await?;
         for Source { rule, engine } in self.fallbacks() {
             let Some(engine) = engine else { continue };

@@ -60,6 +60,8 @@ pub(super) struct Connector {
     pub(super) flushes: Arc<Flushes>,
     /// When an attempt last failed, or a retired connection last indicated a fault.
     pub(super) last_fault: Arc<Mutex<Option<Instant>>>,
+    /// Whether the server had an eviction policy when it was last queried.
+    pub(super) has_eviction_policy: Arc<AtomicBool>,
 }
 
 impl Connector {
@@ -80,6 +82,22 @@ impl Connector {
 
     pub(super) fn note_fault(&self) {
         *self.last_fault.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+    }
+
+    /// Logs a warning if `info` shows an eviction policy, unless the server's previous reply has shown one too.
+    pub(super) fn warn_of_eviction(&self, info: &Info) {
+        let policy = info.eviction_policy();
+        if !self.has_eviction_policy.swap(policy.is_some(), Ordering::Relaxed)
+            && let Some(policy) = policy
+        {
+            tracing::warn!(
+                policy,
+                "Redis {} may evict records, which lets duplicates run again: set maxmemory-policy to noeviction, but \
+                 first make sure that it has free memory and is not also a cache, because a full server then refuses \
+                 all writes",
+                self.endpoint.location()
+            );
+        }
     }
 
     /// Connects off the runtime during a fault, when attempts are frequent.
@@ -139,6 +157,9 @@ impl Connector {
             deployment.found_cluster();
         }
         deployment.incidents.observe(address, info);
+        if !info.is_replica() {
+            self.warn_of_eviction(info);
+        }
         Ok(())
     }
 }
@@ -157,22 +178,39 @@ async fn watch_for_block<F: Future>(work: F) -> (F::Output, bool) {
     }
 }
 
-/// Returns one `INFO` command per section, because Redis 6.2 accepts only one at a time.
+/// Returns the `INFO` command for one section. Redis 6.2 accepts only one at a time.
+pub(super) fn info_command(section: &str) -> Cmd {
+    redis::cmd("INFO").arg(section).take()
+}
+
+/// Returns the commands whose replies identify a server and reveal its incidents.
 pub(super) fn info_commands() -> [Cmd; 3] {
-    ["server", "replication", "stats"].map(|section| redis::cmd("INFO").arg(section).take())
+    ["server", "replication", "stats"].map(info_command)
 }
 
 async fn describe(client: &mut MultiplexedConnection) -> Result<Info, RequestError> {
+    let optional = ["memory", "persistence"].map(info_command);
+    let optional_count = optional.len();
     let mut sections = Pipeline::new();
-    for command in info_commands() {
+    for command in optional.into_iter().chain(info_commands()) {
         sections.add_command(command);
     }
     let replies = client.send_packed_commands(&sections, 0, sections.len()).await;
-    let info = replies.and_then(|all| all.into_iter().map(|reply| reply.extract_error().map(text)).collect());
-    match info.map_err(|error| RequestError::from_connect(&error)) {
-        Err(error) if error.is_denied() => {}
-        info => return info.map(Info),
-    }
+    // An ACL can permit each section separately, so a denied section must not hide the other group.
+    let mut settings = String::new();
+    let info = replies.and_then(|all| {
+        let mut all = all.into_iter().map(|reply| reply.extract_error().map(text));
+        settings.extend(all.by_ref().take(optional_count).flatten());
+        all.collect()
+    });
+    let identity = match info.map_err(|error| RequestError::from_connect(&error)) {
+        Err(error) if error.is_denied() => describe_without_info(client).await?,
+        info => Info(info?),
+    };
+    Ok(Info(format!("{}\n{settings}", identity.0)))
+}
+
+async fn describe_without_info(client: &mut MultiplexedConnection) -> Result<Info, RequestError> {
     tracing::debug!("the server rejects INFO, so restarts and evictions will not be detected");
     // Fall back to `HELLO`, which also reports the server's version, mode and role. It needs no ACL permission, and
     // without arguments it does not change the connection's state.

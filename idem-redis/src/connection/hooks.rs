@@ -42,7 +42,7 @@ impl Hooks {
 }
 
 /// Takes a new connection out of `pool`. A used one could have another user's state, or belong to another runtime.
-async fn take_new(pool: &Pool) -> Result<MultiplexedConnection, RequestError> {
+pub(super) async fn take_new(pool: &Pool) -> Result<MultiplexedConnection, RequestError> {
     // Unlike `deadpool_redis::Pool`, the upgraded handle yields unwrapped `Object`s, whose metrics show whether a
     // connection has been used before.
     let pool = pool.weak().upgrade().expect("the caller holds the pool");

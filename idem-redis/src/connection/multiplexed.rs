@@ -48,6 +48,8 @@ struct State {
     has_fast_claim: AtomicBool,
     has_ifeq: AtomicBool,
     has_commandstats: AtomicBool,
+    evicts: AtomicBool,
+    is_volatile: bool,
     open: Gauge,
 }
 
@@ -76,6 +78,8 @@ impl Connection {
             has_fast_claim: AtomicBool::new(true),
             has_ifeq: AtomicBool::new(info.has_ifeq()),
             has_commandstats: AtomicBool::new(true),
+            evicts: AtomicBool::new(info.evicts()),
+            is_volatile: info.is_volatile(),
             info,
             open,
         }))
@@ -194,6 +198,20 @@ impl Connection {
 
     pub(crate) fn disable_ifeq(&self) {
         self.0.has_ifeq.store(false, Ordering::Relaxed);
+    }
+
+    /// Whether the server evicted records when it was last queried.
+    pub(crate) fn evicts(&self) -> bool {
+        self.0.evicts.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_evicts(&self, evicts: bool) {
+        self.0.evicts.store(evicts, Ordering::Relaxed);
+    }
+
+    /// Whether the server had neither an AOF nor a replica when the connection was opened.
+    pub(crate) fn is_volatile(&self) -> bool {
+        self.0.is_volatile
     }
 
     /// Returns whether a proxy has recently reported that a server behind it failed.

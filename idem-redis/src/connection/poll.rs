@@ -1,10 +1,10 @@
-//! Asks a server whether it may have lost records in a way that leaves connections open.
+//! Asks a server whether it may have lost records in a way that leaves connections open, and whether it evicts them.
 
 use std::time::Duration;
 
 use redis::Value;
 
-use super::connector::{Connector, info_commands};
+use super::connector::{Connector, info_command, info_commands};
 use super::multiplexed::Connection;
 use crate::error::RequestError;
 use crate::flushes::Presence;
@@ -20,7 +20,7 @@ pub(super) async fn check_for_incidents(connector: &Connector, connection: &Conn
     let mut commands = Vec::from(info_commands());
     let required = commands.len();
     if connection.has_commandstats() {
-        commands.push(redis::cmd("INFO").arg("commandstats").take());
+        commands.push(info_command("commandstats"));
         commands.extend(poll.keys().map(|key| redis::cmd("PTTL").arg(key).take()));
     }
     // Send the commands together, so that no flush comes between the counters and the witnesses.
@@ -38,6 +38,18 @@ pub(super) async fn check_for_incidents(connector: &Connector, connection: &Conn
     if connector.flushes.end_poll(&poll, &info, &found) {
         incidents::count("flush");
     }
+}
+
+/// Returns whether the server evicts records. If it does not reply, its previous reply stands.
+pub(super) async fn check_eviction(connector: &Connector, connection: &Connection) -> bool {
+    let memory = match connection.send(info_command("memory")).await {
+        Ok(reply) => Info(text(reply)),
+        Err(error) if error.is_denied() => Info::default(),
+        Err(_) => return connection.evicts(),
+    };
+    connector.warn_of_eviction(&memory);
+    connection.set_evicts(memory.evicts());
+    memory.evicts()
 }
 
 /// Interprets the reply to `PTTL`.

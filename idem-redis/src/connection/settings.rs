@@ -76,10 +76,17 @@ impl Settings {
 
 #[cfg(any(feature = "tls-native-tls", feature = "tls-rustls"))]
 fn with_certificates(info: ConnectionInfo, settings: &Settings) -> Result<ConnectionInfo, BuildError> {
-    let Settings { root_certificates: root_cert, client_certificate, .. } = settings.clone();
+    use rustls_pki_types::CertificateDer;
+    use rustls_pki_types::pem::PemObject as _;
+
+    // Editors on Windows add a byte order mark, which hides the first certificate from rustls.
+    let without_mark = |pem: &[u8]| pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(pem).to_vec();
+    let root_cert = settings.root_certificates.as_deref().map(without_mark);
+    let client_certificate =
+        settings.client_certificate.as_ref().map(|(chain, key)| (without_mark(chain), without_mark(key)));
     // Require a PEM certificate, because rustls would read any other text as an empty list of certificates.
     let mut chains = root_cert.iter().chain(client_certificate.iter().map(|(chain, _)| chain));
-    if !chains.all(|pem| String::from_utf8_lossy(pem).contains("-----BEGIN CERTIFICATE-----")) {
+    if !chains.all(|pem| CertificateDer::from_pem_slice(pem).is_ok()) {
         return Err(BuildError::Certificate);
     }
     let client_tls =

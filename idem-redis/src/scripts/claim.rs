@@ -8,7 +8,7 @@ use idem_core::protocol::{Claim, ClaimReply, Grant, OnCrash};
 use idem_core::record::{Record, attempt_text};
 use redis::Value;
 
-use super::{Script, corrupt, script, unknown_ttl};
+use super::{Script, ScriptReply, corrupt, script, unknown_ttl};
 use crate::error::RequestError;
 use crate::topology::Route;
 
@@ -21,18 +21,46 @@ pub(crate) async fn claim(
     request: &Claim,
     first: &Bytes,
 ) -> Result<ClaimReply, RequestError> {
-    let reply = CLAIM.call(route, key, first.len(), |command| {
+    decode(&send(route, key, request, first, false).await?)
+}
+
+/// Like [`claim`], but writes nothing and returns `None` if the key is new.
+pub(crate) async fn claim_existing(
+    route: &mut Route<'_>,
+    key: &str,
+    request: &Claim,
+    first: &Bytes,
+) -> Result<Option<ClaimReply>, RequestError> {
+    let reply = send(route, key, request, first, true).await?;
+    if matches!(reply.parts(), ("new", None)) { Ok(None) } else { decode(&reply).map(Some) }
+}
+
+fn send(
+    route: &mut Route<'_>,
+    key: &str,
+    request: &Claim,
+    first: &Bytes,
+    refuses_new_key: bool,
+) -> impl Future<Output = Result<ScriptReply, RequestError>> {
+    CLAIM.call(route, key, first.len(), move |command| {
         command.arg(&first[..]).arg(request.ttl).arg(request.lease).arg(on_crash(request.on_crash));
         match request.max_attempts {
             Some(max_attempts) => command.arg(&attempt_text(max_attempts)),
             None => command.arg(""),
         };
         command.arg(unknown_ttl(request.ttl));
-        if let Some(recover_after) = request.recover_after {
-            command.arg(recover_after);
+        match request.recover_after {
+            Some(recover_after) => command.arg(recover_after),
+            None => command.arg(""),
+        };
+        if refuses_new_key {
+            command.arg("existing");
         }
-    });
-    Ok(match reply.await?.parts() {
+    })
+}
+
+fn decode(reply: &ScriptReply) -> Result<ClaimReply, RequestError> {
+    Ok(match reply.parts() {
         ("acquired", Some(Value::BulkString(raw))) => {
             reply_from_record(raw, |record| Grant::of(record).map(ClaimReply::Acquired))?
         }

@@ -39,6 +39,8 @@ pub(crate) struct Route<'a> {
     purpose: Purpose,
     pub(crate) node: Arc<Node>,
     pub(crate) connection: Connection,
+    /// Whether [`check_eviction`](Self::check_eviction) applies, also to each server that a request is redirected to.
+    pub(crate) avoids_eviction: bool,
 }
 
 impl Topology {
@@ -82,7 +84,7 @@ impl Topology {
         if let Some(node) = self.map.fresh_owner(key, self.node_timeout)
             && let Some(connection) = node.open_connection(purpose)
         {
-            return Ok(Route { topology: self, key, purpose, node, connection });
+            return Ok(Route { topology: self, key, purpose, node, connection, avoids_eviction: false });
         }
         // Boxed to keep the future of the common case small.
         Box::pin(async move {
@@ -144,7 +146,7 @@ impl Topology {
                 with_deadline(deadline, node.connection(purpose)).await?
             }
         };
-        Ok(Route { topology: self, key, purpose, node, connection })
+        Ok(Route { topology: self, key, purpose, node, connection, avoids_eviction: false })
     }
 
     /// Refreshes the map, and returns the owner of `key` if that is no longer `failed`.
@@ -165,6 +167,18 @@ async fn with_deadline<T>(
 }
 
 impl Route<'_> {
+    /// Fails with [`RequestError::Evicts`] if this route avoids eviction and its server evicts records. Only a server
+    /// that evicted them at its last check is queried again, so that a repair applies at once.
+    pub(crate) async fn check_eviction(&self) -> Result<(), RequestError> {
+        if self.avoids_eviction
+            && self.connection.evicts()
+            && Box::pin(self.node.check_eviction(&self.connection)).await
+        {
+            return Err(RequestError::Evicts(self.node.endpoint().location()));
+        }
+        Ok(())
+    }
+
     /// Sends one command to the owner of the key and waits for its reply.
     pub(crate) async fn send(&mut self, command: impl Fn() -> Cmd + Sync) -> Result<Value, RequestError> {
         let error = match self.connection.send(command()).await {
@@ -229,7 +243,9 @@ impl Route<'_> {
                 _ => None,
             };
             let Some((node, asking)) = next else { break };
-            let next = topology.connect(node, self.key, self.purpose, deadline).await?;
+            let mut next = topology.connect(node, self.key, self.purpose, deadline).await?;
+            next.avoids_eviction = self.avoids_eviction;
+            next.check_eviction().await?;
             if !asking && topology.is_cluster() {
                 drop(topology.map.refresh(topology.node_timeout));
             }

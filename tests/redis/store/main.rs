@@ -15,6 +15,7 @@ mod denied;
 mod discovery;
 mod durability;
 mod envoy;
+mod eviction;
 mod full;
 mod incidents;
 mod isolation;

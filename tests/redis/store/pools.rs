@@ -1,7 +1,7 @@
 //! Pools whose `post_create` hooks select a database.
 
 use deadpool_redis::{Hook, HookError, Manager, Pool};
-use idem_core::{Durability, Engine, Fallback, Store};
+use idem_core::{Engine, Fallback};
 use idem_redis::RedisStore;
 use test_support::RedisServer;
 
@@ -46,15 +46,29 @@ async fn a_hook_that_the_server_rejects_is_not_an_outage() {
 }
 
 #[tokio::test]
-async fn a_skipped_select_is_reported() {
+async fn a_skipped_select_fails_at_startup() {
     let server = server();
-    let same = selecting(&server, 0);
     let other = selecting(&server, 1);
-    for (store, warns) in [(RedisStore::new(same), false), (with_hooks(&other), false), (RedisStore::new(other), true)]
-    {
-        let report = store.preflight(Durability::Acknowledged).await.unwrap();
-        assert_eq!(report.warnings().iter().any(|warning| warning.contains("run_pool_hooks")), warns);
-    }
+    patient(RedisStore::new(selecting(&server, 0))).ready().await.unwrap();
+    patient(with_hooks(&other)).ready().await.unwrap();
+
+    let engine = patient(RedisStore::new(other.clone()));
+    let message = engine.ready().await.unwrap_err().to_string();
+    assert!(message.contains("to keep the records") && message.contains("run_pool_hooks"), "{message}");
+    // The store remembers the result, so it needs no further connection of the pool.
+    let _only_slot = other.get().await.unwrap();
+    assert_eq!(engine.preflight().await.unwrap_err().to_string(), message);
+
+    assert!(call(&engine, "k").await.unwrap());
+    assert!(!call(&patient(RedisStore::from_url(&server.url()).unwrap()), "k").await.unwrap());
+}
+
+#[tokio::test]
+async fn a_select_that_the_application_left_on_a_connection_is_accepted() {
+    let server = server();
+    let pool = selecting(&server, 0);
+    redis::cmd("SELECT").arg(5).exec_async(&mut pool.get().await.unwrap()).await.unwrap();
+    patient(RedisStore::new(pool)).ready().await.unwrap();
 }
 
 #[tokio::test]
@@ -65,6 +79,9 @@ async fn migrating_to_the_selected_database_repeats_nothing() {
     let [overlap, switch] = [old().overlap(), old()]
         .map(|old| Engine::builder(with_hooks(&pool)).store_timeout(MAX_WAIT).fallback(old).build().unwrap());
     let steps = [patient(RedisStore::new(pool.clone())), overlap, switch, patient(with_hooks(&pool))];
+    for step in &steps[1..] {
+        step.ready().await.unwrap();
+    }
     // Each step's results must be visible to the listed steps.
     for (step, readers) in [0..3, 0..3, 1..4, 1..4].into_iter().enumerate() {
         let key = format!("k{step}");

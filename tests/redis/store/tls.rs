@@ -82,6 +82,12 @@ async fn client_certificates_work_on_one_server() {
     assert_serves(certificates.mutual(at(NAME, port))).await;
     assert_rejected(at(NAME, port)).await;
     assert_rejected(certificates.trust(at(NAME, port))).await;
+    let read = |name| fs::read_to_string(server.dir().join(name)).unwrap();
+    let [ca, chain, key] = ["ca.pem", "node.pem", "node.key"].map(|name| format!("\u{feff}{}", read(name)));
+    let with_marks = at(NAME, port).root_certificates(ca).client_certificate(chain, key);
+    patient(with_marks.build().unwrap()).ready().await.unwrap();
+    let indented = at(NAME, port).root_certificates(format!("  {}", read("ca.pem")));
+    assert_eq!(indented.build().unwrap_err(), BuildError::Certificate);
     assert_rejected(certificates.mutual(at("127.0.0.1", port)).tls_server_name("other.test")).await;
     for builder in [at(NAME, port).root_certificates("ca.pem"), at(NAME, port).client_certificate("a", "b")] {
         assert_eq!(builder.build().unwrap_err(), BuildError::Certificate);

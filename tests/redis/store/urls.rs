@@ -39,6 +39,17 @@ fn the_error_for_an_invalid_url_names_the_cause_and_the_remedy() {
         ("redis://:hunter2@a:6379,b:6379", "a URL of its own"),
         ("redis://:hunter2@a:6379,redis://:hunter2@b:6379", "a URL of its own"),
         ("redis://:hunter2@0.0.0.0:6379", "wildcard"),
+        ("redis://:hunter2@cache?ssl=true", "use the scheme rediss://"),
+        ("redis://cache/0?protocol=resp3&useTLS=1&db=2", "use the scheme rediss://"),
+        ("redis://cache?tls", "use the scheme rediss://"),
+        ("redis://cache?sslmode=require&password=hunter@2", "use the scheme rediss://"),
+        ("redis://cache?scheme=tls", "use the scheme rediss://"),
+        ("redis://cache?ssl_cert_reqs=none", "use the scheme rediss://"),
+        ("redis://cache/#insecure", "use the scheme rediss://"),
+        ("redis://:hunter2@cache?db=2", "delete the parameter, which keeps your records"),
+        ("redis://cache/2?DB=0", "delete the parameter, which keeps your records"),
+        ("redis://cache?defaultDatabase=staging", "delete the parameter, which keeps your records"),
+        ("redis://cache?keyPrefix=staging:", "delete the parameter, which keeps your records"),
         ("", "expected the form"),
         ("cache:6380,password=hunter2,ssl=True", "expected the form"),
         ("https://app:hunter2@cache", "expected the form"),
@@ -59,11 +70,8 @@ fn the_error_for_an_invalid_url_names_the_cause_and_the_remedy() {
 #[test]
 fn a_part_of_a_url_that_is_ignored_causes_one_warning() {
     for (url, expected) in [
-        ("redis://:hunter2@cache?ssl=true", "not encrypted"),
-        ("redis://cache/0?protocol=resp3&useTLS=1&db=2", "not encrypted"),
-        ("redis://cache?ssl_cert_reqs=required", "not encrypted"),
-        ("redis://cache/#insecure", "not encrypted"),
-        ("redis://cache?db=2", "database parameter"),
+        ("redis://cache?ssl=false&ssl_cert_reqs=none", "ignored; remove it"),
+        ("redis://app:12#hunter-tls@cache", "# as %23"),
         ("redis://cache?password=hunter2", "before the host"),
         ("redis://hunter2@cache", "no password"),
         ("redis://app:12#hunter@cache", "# as %23"),
@@ -88,6 +96,10 @@ fn valid_urls_and_prefixes_cause_no_warning() {
         " redis://cache:6379/1\r\n",
         "redis://app:a@b%2F100%@cache?protocol=resp3",
         "redis://[::1]/?",
+        "redis://cache?ssl=False&db=0",
+        "redis://cache/2?database=2&sslmode=disable",
+        #[cfg(any(feature = "tls-rustls", feature = "tls-native-tls"))]
+        "rediss://cache?ssl=true",
         #[cfg(unix)]
         "unix:///run/redis.sock?db=1&user=app&pass=a@b",
         #[cfg(any(feature = "tls-rustls", feature = "tls-native-tls"))]
@@ -101,12 +113,12 @@ fn valid_urls_and_prefixes_cause_no_warning() {
 #[tokio::test]
 async fn a_url_with_a_warning_connects_as_written() {
     let server = server();
-    let (store, log) = build(RedisStoreBuilder::from_url(&format!("{}?ssl=true&db=2", server.url())));
-    assert_warns_once(&log, "not encrypted");
+    let (store, log) = build(RedisStoreBuilder::from_url(&format!("{}?timeout=5", server.url())));
+    assert_warns_once(&log, "is ignored");
     let engine = patient(store);
     assert!(call(&engine, "k").await.unwrap());
     assert!(has_record(&server, "k"));
-    assert!(engine.preflight().await.unwrap().to_string().contains("not encrypted"));
+    assert!(engine.preflight().await.unwrap().to_string().contains("is ignored"));
 }
 
 #[tokio::test]
