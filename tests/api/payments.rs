@@ -231,7 +231,7 @@ async fn operations_inherit_at_most_once_from_the_engine_unless_they_opt_out() {
         (Some(own.on_crash(OnCrash::Refuse)), true),
         (Some(own.run_without_key()), true),
         (Some(own.on_crash(OnCrash::Rerun)), false),
-        (Some(Policy::new()), false),
+        (Some(Policy::new()), true),
     ];
     for (key, (policy, blocks)) in policies.into_iter().enumerate() {
         let call = || policy.into_iter().fold(engine.operation("charge"), idem::call::Operation::policy).key(&key);
