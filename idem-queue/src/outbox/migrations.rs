@@ -55,7 +55,7 @@ async fn find_migration(tx: &mut PgConnection, finished: &SetOnce<()>) -> Result
             Ok(waiters) if waiters.is_empty() => {}
             Ok(_) => return Ok(true),
             Err(sqlx::Error::Database(error)) if error.code().as_deref() == Some(NO_PRIVILEGE) => {
-                tracing::warn!(target: LOG_TARGET, %error, "the outbox relay cannot check whether a migration is waiting");
+                tracing::warn!(target: LOG_TARGET, %error, "the outbox relay cannot check for waiting migrations");
                 tx.execute(UNDO).await?;
                 break;
             }

@@ -19,7 +19,7 @@ const LOCK: &str = "
     SELECT id, destination, message_id, key, payload, header_names[:], header_values[:], failures
     FROM idem_outbox WHERE id = ANY ($1) FOR UPDATE SKIP LOCKED";
 const DELETE: &str = "DELETE FROM idem_outbox WHERE id = ANY ($1)";
-/// Postpones all rows of a round at once, because a migration may be waiting. `$2` and `$3` have an element for each id.
+/// Postpones all rows of a round at once, because a migration may be waiting. `$2` and `$3` have one element per id.
 const POSTPONE: &str = "
     UPDATE idem_outbox
     SET failures = failures + 1, last_error = $3[array_position($1, id)],
