@@ -112,6 +112,11 @@ impl Function {
         self.sig.inputs.iter().filter_map(|input| if let FnArg::Typed(input) = input { Some(input) } else { None })
     }
 
+    /// Returns whether `name` is an `&mut` argument.
+    pub(crate) fn takes_mutably(&self, name: &Ident) -> bool {
+        self.inputs().any(|input| is_mutable(&input.ty) && self.body.names_in(&input.pat).contains(name))
+    }
+
     /// Returns the tokens of the body.
     pub(crate) fn body_tokens(&self) -> TokenStream {
         match &self.body {

@@ -132,6 +132,7 @@ impl Operation {
             ("policy", self.options.policy.as_ref()),
             ("engine", self.engine.as_ref()),
             ("recover", self.options.recover.as_ref()),
+            ("tx", self.options.tx.as_ref().and_then(|tx| tx.field.as_ref())),
         ];
         for (keyword, expr) in expressions {
             let Some(expr) = expr else { continue };
@@ -280,14 +281,20 @@ fn require_arguments<'a>(
 fn select_fingerprinted(
     bindings: Vec<Binding>,
     left_out: &[&Ident],
-    tx: Option<&Ident>,
+    tx: Option<&Tx>,
     compares_nothing: bool,
 ) -> Result<Vec<Argument>> {
-    if let Some(tx) = tx
-        && !bindings.iter().any(|binding| is_same(&binding.ident, tx) && (binding.is_mutable || binding.is_shared))
-    {
-        return Err(Tx::invalid(tx));
+    if let Some(Tx { name, field }) = tx {
+        match (bindings.iter().any(|binding| is_same(&binding.ident, name)), field) {
+            (false, None) => return Err(Tx::invalid(name)),
+            (true, Some(field)) => {
+                let message = format!("the body gets this transaction as `{name}`, so rename the argument `{name}`");
+                return Err(Error::new_spanned(field, message));
+            }
+            _ => {}
+        }
     }
+    let tx = tx.and_then(Tx::argument);
     let is_left_out = |binding: &Binding| left_out.iter().copied().chain(tx).any(|name| is_same(&binding.ident, name));
     let argument = |binding| {
         let is_skipped = compares_nothing || is_left_out(&binding);

@@ -3,10 +3,10 @@
 use quote::ToTokens;
 use syn::{Error, Expr, Ident, Result};
 
-use crate::args::{Args, Delay, Duration, ParsedArg};
+use crate::args::{Args, Delay, Duration, ParsedArg, Tx};
 use crate::detach::Detach;
 use crate::function::Function;
-use crate::words::Words;
+use crate::words::{self, Words};
 
 /// The arguments that control how the function runs.
 pub(crate) struct Options {
@@ -22,15 +22,15 @@ pub(crate) struct Options {
     pub(crate) recover: Option<Expr>,
     pub(crate) recover_after: Option<Duration>,
     pub(crate) detach: Option<Detach>,
-    /// The argument that is the caller's transaction.
-    pub(crate) tx: Option<Ident>,
+    pub(crate) tx: Option<Tx>,
 }
 
 impl Options {
     pub(crate) fn take(args: &mut Args, function: &Function) -> Result<Self> {
-        let tx = args.tx.take().map(|tx| tx.value.0);
-        if tx.is_some() {
-            check_tx_conflicts(args)?;
+        let tx = args.tx.take().map(|tx| tx.value);
+        if let Some(tx) = &tx {
+            check_tx_conflicts(args, tx.argument().is_some_and(|name| function.takes_mutably(name)))?;
+            require_no_pool_in_body(tx, function)?;
         }
         let detach = args.detach.take().map(|_| Detach::new(function)).transpose()?;
         if let Some(recover) = &args.recover
@@ -63,7 +63,7 @@ impl Options {
 }
 
 /// Rejects the arguments that have no meaning with `tx`, where the commit or rollback alone decides the outcome.
-fn check_tx_conflicts(args: &Args) -> Result<()> {
+fn check_tx_conflicts(args: &Args, is_callers: bool) -> Result<()> {
     let rolled_back = "a failed call is rolled back, so its outcome is never unknown";
     let conflicts = [
         (keyword(args.lease.as_ref()), "the key is free as soon as the transaction has ended"),
@@ -73,7 +73,10 @@ fn check_tx_conflicts(args: &Args) -> Result<()> {
         (keyword(args.recover_after.as_ref()), rolled_back),
         (keyword(args.keep.as_ref()), "errors are rolled back; to store a permanent failure, return it inside `Ok`"),
         (keyword(args.reject.as_ref()), "every error is rolled back, so the key already accepts different arguments"),
-        (keyword(args.detach.as_ref()), "a spawned task cannot borrow the caller's transaction"),
+        (
+            keyword(args.detach.as_ref()).filter(|_| is_callers),
+            "a spawned task cannot borrow the caller's transaction; take the pool instead, as in `db: &PgPool`",
+        ),
     ];
     match conflicts.into_iter().find_map(|(keyword, reason)| Some((keyword?, reason))) {
         Some((keyword, reason)) => {
@@ -81,6 +84,18 @@ fn check_tx_conflicts(args: &Args) -> Result<()> {
         }
         None => Ok(()),
     }
+}
+
+/// Rejects `self.db` in the body of a function with `tx = self.db`.
+fn require_no_pool_in_body(Tx { name, field }: &Tx, function: &Function) -> Result<()> {
+    let found = field.as_ref().and_then(|field| words::find_field(function.body_tokens(), field.to_token_stream()));
+    found.map_or(Ok(()), |span| {
+        let message = format!(
+            "this is the pool, whose statements would commit outside the call's transaction; use `&mut *{name}`, which \
+             is that transaction"
+        );
+        Err(Error::new(span, message))
+    })
 }
 
 fn keyword<T>(arg: Option<&ParsedArg<T>>) -> Option<&Ident> {

@@ -127,6 +127,34 @@ fn find_recursive_call(tokens: TokenStream, name: &Ident, is_method: bool) -> Op
     })
 }
 
+/// Finds a use of `field`, such as `self.db`, and returns the span of its last name.
+pub(crate) fn find_field(tokens: TokenStream, field: TokenStream) -> Option<Span> {
+    let wanted = flatten(field);
+    let trees = flatten(tokens);
+    // `#[async_trait]` has renamed `self` in the body.
+    let is_same =
+        |((found, _), (wanted, _)): (&Flat, &Flat)| found == wanted || (found == "__self" && wanted == "self");
+    let is_member = |index: usize| trees[..index].iter().rev().take_while(|(text, _)| text == ".").count() == 1;
+    let mut windows = trees.windows(wanted.len()).enumerate();
+    let (_, found) = windows.find(|(index, window)| window.iter().zip(&wanted).all(is_same) && !is_member(*index))?;
+    found.last().map(|(_, span)| *span)
+}
+
+/// The text of a token, and its span.
+type Flat = (String, Span);
+
+/// Lists the tokens in order. A visible delimiter has an empty text.
+fn flatten(tokens: TokenStream) -> Vec<Flat> {
+    let flatten_tree = |tree| match tree {
+        TokenTree::Group(group) => {
+            let delimiter = (group.delimiter() != Delimiter::None).then(|| (String::new(), group.span()));
+            delimiter.clone().into_iter().chain(flatten(group.stream())).chain(delimiter).collect()
+        }
+        leaf => vec![(leaf.to_string(), leaf.span())],
+    };
+    tokens.into_iter().flat_map(flatten_tree).collect()
+}
+
 fn is_argument_list(tree: &TokenTree) -> bool {
     matches!(tree, TokenTree::Group(group) if group.delimiter() == Delimiter::Parenthesis)
 }

@@ -2,6 +2,8 @@
 
 #[cfg(any(feature = "sqlx", feature = "sqlx-09"))]
 pub(crate) mod pool;
+#[cfg(feature = "deadpool-postgres")]
+mod session_deadpool;
 #[cfg(feature = "tokio-postgres")]
 pub(crate) mod tokio_postgres;
 
@@ -13,6 +15,7 @@ pub(crate) mod sqlx_08 {
 
     use ::sqlx as driver;
 
+    mod session_08;
     mod sqlx;
 
     /// The marker type of sqlx 0.8 in [`Transaction`](idem_core::store::Transaction) and [`Adapter`](crate::Adapter).
@@ -26,6 +29,7 @@ pub(crate) mod sqlx_08 {
 mod sqlx_09 {
     use ::sqlx_09::{self as driver, AssertSqlSafe as trusted};
 
+    mod session_09;
     #[allow(clippy::duplicate_mod, reason = "one copy per sqlx version")]
     mod sqlx;
 

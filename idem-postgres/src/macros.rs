@@ -19,6 +19,10 @@ macro_rules! impl_transaction {
                     __idem::complete::<$via, _>(self, request).await
                 }
 
+                async fn undo_call(&mut self, _: u32) -> __idem::Result<()> {
+                    __idem::undo_call::<$via, _>(self).await
+                }
+
                 async fn find_call(&mut self, request: &__idem::Claim) -> __idem::Result<__idem::Finding> {
                     __idem::find_call::<$via, _>(self, request).await
                 }
@@ -58,8 +62,8 @@ macro_rules! impl_transaction {
                     __idem::finish_keyless_call::<$via, _>(self, depth).await
                 }
 
-                async fn undo_call(&mut self, depth: u32) -> __idem::Result<()> {
-                    __idem::undo_call::<$via, _>(self, depth).await
+                async fn roll_back_call(&mut self, depth: u32) -> __idem::Result<()> {
+                    __idem::roll_back_call::<$via, _>(self, depth).await
                 }
             }
         };

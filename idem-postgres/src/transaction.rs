@@ -19,12 +19,28 @@ use crate::row::{Fields, Row};
 /// guess.
 const LOCKED: ClaimReply = ClaimReply::InFlight { left: Duration::from_secs(1) };
 
-/// Returns whether the schema is current, whether guard `$2` is open, whether the lock was acquired, and the row.
-pub(crate) const CLAIM: &str = "
+/// Builds a statement that returns whether the schema is current, whether `$condition` holds, whether the lock was
+/// acquired, and the row.
+macro_rules! claim {
+    ($condition:literal) => {
+        concat!(
+            "
     SELECT boolsend(EXISTS (SELECT FROM pg_proc WHERE oid = 'idem_claim'::regproc AND prosrc LIKE '%idem schema %'))
-        || boolsend(EXISTS (SELECT FROM pg_cursors WHERE name = encode($2, 'escape')))
+        || boolsend(",
+            $condition,
+            ")
         || boolsend(turn) || coalesce(int8send(life) || record, '')
-    FROM idem_claim(convert_from($1, 'UTF8'))";
+    FROM idem_claim(convert_from($1, 'UTF8'))"
+        )
+    };
+}
+
+// This follows the macro, which it uses.
+#[cfg(any(feature = "sqlx", feature = "sqlx-09", feature = "deadpool-postgres"))]
+pub(crate) mod owned;
+
+/// The claim in a caller's transaction, which also checks whether guard `$2` is open.
+pub(crate) const CLAIM: &str = claim!("EXISTS (SELECT FROM pg_cursors WHERE name = encode($2, 'escape'))");
 
 /// Deletes the expired or unfinished record that a claim supersedes, unless another transaction has locked it.
 const SUPERSEDE: &str = "
@@ -122,7 +138,7 @@ pub async fn enter_call<V, A: Adapter<V>>(tx: &mut A, request: &Claim, depth: u3
         open_guard(tx, &guard).await.map_err(PostgresError::uncommitted)?;
         let superseded = supersede(tx, request, row).await;
         if !matches!(superseded, Ok(true)) {
-            let undone = undo_call(tx, depth).await;
+            let undone = roll_back_call(tx, depth).await;
             return superseded.and(undone).map(|()| LOCKED);
         }
     }
@@ -130,7 +146,7 @@ pub async fn enter_call<V, A: Adapter<V>>(tx: &mut A, request: &Claim, depth: u3
 }
 
 /// Checks whether the transaction's snapshot hides a committed record, and if so, returns the resulting serialization
-/// failure. That failure aborts the transaction, until the caller rolls back to the open guard with `undo_call`.
+/// failure. That failure aborts the transaction, until the caller rolls back to the open guard with `roll_back_call`.
 pub async fn probe_call<V, A: Adapter<V>>(tx: &mut A, request: &Claim) -> Result<Option<Cause>, StoreError> {
     match probe(tx, request).await {
         Ok(()) => Ok(None),
@@ -181,7 +197,7 @@ pub async fn finish_keyless_call<V, A: Adapter<V>>(tx: &mut A, depth: u32) -> Re
 }
 
 /// Rolls back everything since the guard was opened.
-pub async fn undo_call<V, A: Adapter<V>>(tx: &mut A, depth: u32) -> Result<(), StoreError> {
+pub async fn roll_back_call<V, A: Adapter<V>>(tx: &mut A, depth: u32) -> Result<(), StoreError> {
     let undo = format!("ROLLBACK TO {0}; RELEASE {0}", guard(depth));
     // Try twice. If the body abandoned a statement that then failed, sqlx reports that error instead of sending the
     // next statement.
@@ -205,23 +221,40 @@ pub async fn complete<V, A: Adapter<V>>(tx: &mut A, request: &Complete) -> Resul
     insert(tx, request, "", "").await
 }
 
+/// Makes the commit fail, because a claim without a guard has no savepoint to roll back to. Later claims find this
+/// cursor, and fail too.
+pub async fn undo_call<V, A: Adapter<V>>(tx: &mut A) -> Result<(), StoreError> {
+    execute(tx, &format!("DECLARE idem_unguarded CURSOR WITH HOLD FOR {UNFINISHED}")).await
+}
+
 async fn decide<V, A: Adapter<V>>(
     tx: &mut A,
     request: &Claim,
     guard: &str,
 ) -> Result<(ClaimReply, Option<Row>), StoreError> {
-    let rows = tx.query(CLAIM, &[request.identity.text().as_bytes(), guard.as_bytes()]).await;
-    let mut fields = Fields::first(rows.map_err(PostgresError::uncommitted)?);
-    let is_schema_current = fields.flag()?;
-    let is_guard_open = fields.flag()?;
-    let has_lock = fields.flag()?;
-    if !is_schema_current {
-        warn_outdated_schema();
-    }
+    let params = [request.identity.text().as_bytes(), guard.as_bytes()];
+    let (reply, row, is_guard_open) = ask(tx, request, CLAIM, &params).await?;
     if is_guard_open {
         // An overlapping or cancelled call has left its guard open. Rolling back to that guard would silently discard
         // what the caller has written since.
         return Err(StoreError::Unavailable(OVERLAPPING_CALL.into()));
+    }
+    Ok((reply, row))
+}
+
+/// Runs a statement of `claim!`. Returns the reply to `request`, the row, and whether the statement's condition holds.
+async fn ask<V, A: Adapter<V>>(
+    tx: &mut A,
+    request: &Claim,
+    statement: &'static str,
+    params: &[&[u8]],
+) -> Result<(ClaimReply, Option<Row>, bool), StoreError> {
+    let mut fields = Fields::first(tx.query(statement, params).await.map_err(PostgresError::uncommitted)?);
+    let is_schema_current = fields.flag()?;
+    let holds = fields.flag()?;
+    let has_lock = fields.flag()?;
+    if !is_schema_current {
+        warn_outdated_schema();
     }
     let row = fields.row()?;
     let reply = match row.as_ref().and_then(Row::live).transpose() {
@@ -230,7 +263,7 @@ async fn decide<V, A: Adapter<V>>(
         }
         Err(corrupt) => ClaimReply::Corrupt(corrupt),
     };
-    Ok((if matches!(reply, ClaimReply::Acquired(_)) && !has_lock { LOCKED } else { reply }, row))
+    Ok((if matches!(reply, ClaimReply::Acquired(_)) && !has_lock { LOCKED } else { reply }, row, holds))
 }
 
 async fn probe<V, A: Adapter<V>>(tx: &mut A, request: &Claim) -> Result<(), PostgresError> {

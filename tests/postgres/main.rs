@@ -17,6 +17,7 @@ mod overload;
 mod pgbouncer;
 mod polling;
 mod poolers;
+mod pools;
 mod preflight;
 mod races;
 mod reconnects;

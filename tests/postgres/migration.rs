@@ -5,7 +5,7 @@ use idem::store::{StoreError, Transaction};
 use idem::{Engine, Error, ErrorKind};
 use sqlx::PgConnection;
 
-use crate::support::{Db, ship, ship_in};
+use crate::support::{BoxError, Db, insert, ship, ship_in};
 
 #[cfg(feature = "redis")]
 #[tokio::test]
@@ -35,6 +35,10 @@ impl Transaction<()> for Wrapper<'_> {
     async fn complete(&mut self, request: &Complete) -> Result<CompleteReply, StoreError> {
         self.0.complete(request).await
     }
+
+    async fn undo_call(&mut self, depth: u32) -> Result<(), StoreError> {
+        self.0.undo_call(depth).await
+    }
 }
 
 #[tokio::test]
@@ -49,4 +53,17 @@ async fn a_wrapper_around_a_drivers_transaction_can_commit() {
         assert_eq!(call(&mut tx, value).await.unwrap(), 1);
         tx.commit().await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn a_wrapper_cannot_commit_the_writes_of_a_body_that_has_failed() {
+    let Some(db) = Db::start(&[]).await else { return };
+    let mut tx = db.pool.begin().await.unwrap();
+    let declined = async |tx: &mut Wrapper<'_>, _| {
+        insert(tx.0, "order").await?;
+        Err::<(), BoxError>("declined".into())
+    };
+    Engine::in_memory().operation("n").key("k").run_in(&mut Wrapper(&mut tx), declined).await.unwrap_err();
+    assert!(tx.commit().await.unwrap_err().to_string().contains("cannot commit an unfinished call"));
+    assert_eq!(db.count("*").await, 0);
 }

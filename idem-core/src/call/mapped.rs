@@ -7,7 +7,7 @@ use super::{Call, Judged, Recovering};
 use crate::error::Error;
 use crate::outcome::Keepable;
 use crate::returns::returns_mapped;
-use crate::store::Transaction;
+use crate::store::{Pool, Transaction};
 
 /// A call that converts idem's errors with a function, created by [`Call::map_err`].
 #[must_use = "a call does nothing until it runs"]
@@ -51,6 +51,15 @@ impl<E> Mapped<Call, E> {
     /// Runs `body` as [`Call::run`] does.
     pub async fn run<T: Keepable>(self, body: impl AsyncFnOnce(Attempt) -> Result<T, E>) -> Result<T, E> {
         self.call.run_as(&returns_mapped(self.map_err), body).await
+    }
+
+    /// Runs `body` in a transaction on `pool` as [`Call::run_on`] does.
+    pub async fn run_on<Via, P: Pool<Via>, T: Keepable>(
+        self,
+        pool: &P,
+        body: impl AsyncFnOnce(&mut P::Connection, Attempt) -> Result<T, E>,
+    ) -> Result<T, E> {
+        self.call.run_on_as(&returns_mapped(self.map_err), pool, body).await
     }
 
     /// Runs `body` in `tx` as [`Call::run_in`] does.

@@ -1,4 +1,4 @@
-//! A call in the caller's transaction: its side effect and its record commit together, or neither does.
+//! A call in a transaction: its side effect and its record commit together, or neither does.
 
 use std::any::TypeId;
 use std::pin::pin;
@@ -13,11 +13,40 @@ use crate::engine::Engine;
 use crate::error::Failure;
 use crate::protocol::CompleteReply;
 use crate::returns::{Reply, Returns, Verdict, returns};
-use crate::store::Transaction;
 use crate::store::memory::MemoryStore;
 use crate::store::transaction::depth;
+use crate::store::{Pool, Transaction};
 
 impl Call {
+    /// Begins a transaction on `pool`, runs `body` in it, and commits the body's writes together with its result. If a
+    /// result is already stored, this returns that instead.
+    ///
+    /// There is no lease and no unknown outcome. Make every side effect through the connection that `body` receives,
+    /// and pass that to [`run_in`](Self::run_in) for a nested call. The engine's store is not used, except by a
+    /// fallback lookup.
+    ///
+    /// # Errors
+    ///
+    /// Returns the body's error after a rollback, or an [`Error`](crate::Error) converted to the body's error type:
+    ///
+    /// - [`Store`](crate::ErrorKind::Store) if the pool has no connection in time, or the transaction cannot commit. If
+    ///   the reply to `COMMIT` is lost, it is [`Ambiguous`](crate::store::StoreErrorKind::Ambiguous), and a retry
+    ///   replays the result if the commit has succeeded.
+    /// - [`Config`](crate::ErrorKind::Config) if an enclosing call has a transaction on the same pool.
+    ///
+    /// # Cancellation
+    ///
+    /// After a cancellation or a panic, a task rolls the transaction back, unless its commit has begun. Either way, a
+    /// retry is safe. The rollback waits for a running statement, and closes the connection after 30 seconds, except on
+    /// sqlx 0.9, whose pool keeps waiting.
+    pub async fn run_on<Via, P, R>(self, pool: &P, body: impl AsyncFnOnce(&mut P::Connection, Attempt) -> R) -> R
+    where
+        P: Pool<Via>,
+        R: Reply,
+    {
+        self.run_on_as(&returns(), pool, body).await
+    }
+
     /// Runs `body` in the open transaction `tx` and stores its result there, unless a result is already stored.
     ///
     /// The side effect and the result commit together when you commit `tx`, so there is no lease and no unknown
@@ -38,6 +67,16 @@ impl Call {
         R: Reply,
     {
         self.run_in_as(&returns(), tx, body).await
+    }
+
+    pub(super) async fn run_on_as<Via, P: Pool<Via>, R, E>(
+        self,
+        returns: &Returns<R, E>,
+        pool: &P,
+        body: impl AsyncFnOnce(&mut P::Connection, Attempt) -> R,
+    ) -> R {
+        let mut tx = pool.own_transaction();
+        self.run_in_as(returns, &mut tx, async move |tx, attempt| body(tx.as_mut(), attempt).await).await
     }
 
     pub(super) async fn run_in_as<Via, X, R, E>(
@@ -87,6 +126,8 @@ impl Run {
             return (returns.answered)(reply, self.unprotected());
         }
         let verdict = self.judge(returns, &reply);
+        // The caller has something to roll back only if the transaction is its own.
+        let unrecorded = if tx.pool_id().is_some() { Failure::NotCommitted } else { Failure::CannotRecord };
         if !self.claim.is_protected() {
             if matches!(verdict, Verdict::GivenUp(_)) {
                 self.undo_in(tx).await;
@@ -94,7 +135,7 @@ impl Run {
                 let finished = self.span.inside(pin!(tx.finish_keyless_call(depth()))).await;
                 if let Err(error) = finished {
                     self.undo_in(tx).await;
-                    return returns.refuse(self.span.refuse(Failure::CannotRecord(error)));
+                    return returns.refuse(self.span.refuse(unrecorded(error)));
                 }
             }
             return (returns.answered)(reply, self.unprotected());
@@ -113,14 +154,14 @@ impl Run {
             }
             // Another call has committed since this one claimed. A retry replays that call's result.
             Ok(_) => Failure::InFlight { retry_after: Duration::ZERO },
-            Err(error) => Failure::CannotRecord(error),
+            Err(error) => unrecorded(error),
         };
         self.undo_in(tx).await;
         returns.refuse(self.span.refuse(failure))
     }
 
     async fn undo_in<Via, X: Transaction<Via> + ?Sized>(&self, tx: &mut X) {
-        if let Err(error) = self.span.inside(pin!(tx.undo_call(depth()))).await {
+        if let Err(error) = self.span.inside(pin!(tx.roll_back_call(depth()))).await {
             tracing::warn!(
                 parent: self.span.tracing_span(),
                 operation = self.claim.request.identity.name(),

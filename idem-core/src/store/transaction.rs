@@ -13,7 +13,7 @@ use super::{Cause, StoreError};
 /// compiler infers it.
 ///
 /// For a Postgres driver or ORM, implement `idem::postgres::Adapter` instead, which also prevents an unfinished call
-/// from committing. With a direct implementation, the caller must roll back after an error or a cancellation.
+/// from committing. With a direct implementation, the caller must roll back after a panic or a cancellation.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a supported transaction type",
     label = "expected a Postgres transaction",
@@ -40,6 +40,29 @@ pub trait Transaction<Via>: Send {
     /// Returns a [`StoreError`] if the record cannot be written for another reason.
     fn complete(&mut self, request: &Complete) -> impl Future<Output = Result<CompleteReply, StoreError>> + Send;
 
+    /// Undoes the writes of a call whose body has run, but whose result was not stored. This follows an error of the
+    /// body, and a [`complete`](Self::complete) that did not succeed.
+    ///
+    /// It must roll back the body's writes, or make the transaction's commit fail. Otherwise they would commit without
+    /// a record, and a retry would repeat them. Making the commit fail is simpler, because calls can be nested, and
+    /// because a call without a key runs without a [`claim`](Self::claim). `depth` is the number of calls with `tx`
+    /// whose bodies enclose this call.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`StoreError`], which idem logs, if the rollback has failed. The commit must then fail too.
+    fn undo_call(&mut self, depth: u32) -> impl Future<Output = Result<(), StoreError>> + Send;
+
+    /// Identifies the [`Pool`](super::Pool) of a transaction that ends with its call. Not public API.
+    #[doc(hidden)]
+    fn pool_id(&self) -> Option<usize> {
+        None
+    }
+
+    /// Reports that the call has no claim, and will return or wait. No statement is running. Not public API.
+    #[doc(hidden)]
+    fn leave_call(&mut self) {}
+
     /// Looks up the record of a claim, if possible without locking it. Not public API.
     #[doc(hidden)]
     fn find_call(&mut self, request: &Claim) -> impl Future<Output = Result<Finding, StoreError>> + Send {
@@ -54,8 +77,8 @@ pub trait Transaction<Via>: Send {
     }
 
     /// Claims the key for a body that runs inside `depth` other transactional bodies. Once the claim is acquired, the
-    /// implementation may prevent the transaction from committing until `finish_call` or `undo_call` succeeds. Not
-    /// public API.
+    /// implementation may prevent the transaction from committing until `finish_call` or `roll_back_call` succeeds.
+    /// Not public API.
     #[doc(hidden)]
     fn enter_call(
         &mut self,
@@ -82,11 +105,11 @@ pub trait Transaction<Via>: Send {
         self.complete(request)
     }
 
-    /// Starts a call without a key. Returns whether it must end with `finish_keyless_call` or `undo_call`. Not public
-    /// API.
+    /// Starts a call without a key. Returns whether it must end with `finish_keyless_call` or `roll_back_call`. Not
+    /// public API.
     #[doc(hidden)]
     fn enter_keyless_call(&mut self, _depth: u32) -> impl Future<Output = Result<bool, StoreError>> + Send {
-        async { Ok(false) }
+        async { Ok(true) }
     }
 
     /// Allows the writes since `enter_keyless_call` to commit. Not public API.
@@ -97,8 +120,8 @@ pub trait Transaction<Via>: Send {
 
     /// Rolls back the writes since the call was entered. Not public API.
     #[doc(hidden)]
-    fn undo_call(&mut self, _depth: u32) -> impl Future<Output = Result<(), StoreError>> + Send {
-        async { Ok(()) }
+    fn roll_back_call(&mut self, depth: u32) -> impl Future<Output = Result<(), StoreError>> + Send {
+        self.undo_call(depth)
     }
 }
 

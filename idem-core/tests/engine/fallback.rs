@@ -72,6 +72,10 @@ impl Transaction<Self> for Shared {
         let write = || Write::Put { record: request.finished(), life: request.retention };
         self.update(&request.identity, |_| Step { reply: CompleteReply::Completed, write: write() }).await
     }
+
+    async fn undo_call(&mut self, _: u32) -> Result<(), StoreError> {
+        Ok(())
+    }
 }
 
 impl Shared {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use idem_core::protocol::{self, Claim, ClaimReply, Complete, CompleteReply, Stored};
 use idem_core::record::{Fence, Record};
 use idem_core::store::{StoreError, Transaction};
-use idem_core::{Attempt, Call, Engine, Error, ErrorKind, OnConflict, Outcome, Policy};
+use idem_core::{Attempt, Call, Engine, Error, ErrorKind, Loss, OnConflict, Outcome, Policy};
 
 use crate::support::table::Table;
 
@@ -33,7 +33,9 @@ impl Db {
 
 impl Tx<'_> {
     fn commit(self) {
-        self.db.0.lock().expect("no panic").extend(self.written);
+        if !self.is_aborted {
+            self.db.0.lock().expect("no panic").extend(self.written);
+        }
     }
 }
 
@@ -52,6 +54,11 @@ impl Transaction<Db> for Tx<'_> {
         }
         self.written.push((request.identity.text().to_owned(), request.finished()));
         Ok(CompleteReply::Completed)
+    }
+
+    async fn undo_call(&mut self, _: u32) -> Result<(), StoreError> {
+        self.is_aborted = true;
+        Ok(())
     }
 }
 
@@ -89,6 +96,24 @@ async fn an_error_of_the_body_is_returned_and_leaves_nothing() {
     let error = pay(&engine, 5).run_in(&mut tx, async |_, _| Err::<u32, _>(anyhow("declined"))).await;
     assert_eq!(error.expect_err("the body's error").to_string(), "declined");
     assert!(tx.written.is_empty());
+}
+
+#[tokio::test]
+async fn a_direct_implementation_is_told_to_undo_a_body_that_writes_and_fails() {
+    let engine = Engine::in_memory();
+    let db = Db::default();
+    let keyless = engine.operation("payments.capture").policy(Policy::new().run_without_key()).key(&None::<&str>);
+    for call in [pay(&engine, 5), keyless] {
+        let mut tx = db.begin();
+        let write_and_fail = async |tx: &mut Tx<'_>, _| {
+            engine.operation("ledger.book").key("row").run_in(tx, async |_, _| Ok::<_, Error>(())).await?;
+            assert_eq!(tx.written.len(), 1);
+            Err::<u32, _>(anyhow("declined"))
+        };
+        call.run_in(&mut tx, write_and_fail).await.expect_err("the body's error");
+        tx.commit();
+        assert!(db.0.lock().expect("no panic").is_empty());
+    }
 }
 
 fn anyhow(text: &str) -> Box<dyn std::error::Error + Send + Sync> {
@@ -141,11 +166,25 @@ async fn a_policy_that_transactions_do_not_support_fails_before_the_body_runs() 
     let db = Db::default();
     for policy in [
         Policy::new().max_attempts(3.try_into().expect("not zero")),
+        Policy::inherit().max_run(Duration::from_secs(60)),
+        Policy::inherit().cancel_on(Loss::Expired),
         Policy::new().durability(crate::support::confirming::LEVEL),
     ] {
         let call = engine.operation("payments.capture").policy(policy).key("order-1");
         let error = call.run_in(&mut db.begin(), async |_, _| -> Result<(), Error> { unreachable!("it runs") }).await;
         assert_eq!(error.expect_err("an unsupported policy").kind(), ErrorKind::Config);
+    }
+}
+
+#[tokio::test]
+async fn the_engines_max_run_and_cancel_on_are_ignored_and_never_cancel_is_accepted() {
+    let limited = Policy::new().max_run(Duration::from_secs(60)).cancel_on(Loss::Expired);
+    let engine = Engine::builder(idem_core::MemoryStore::new()).policy(limited).build().expect("a valid policy");
+    let db = Db::default();
+    for own in [Policy::inherit(), Policy::new(), Policy::inherit().never_cancel(), Policy::new().cancel_on(Loss::Lost)]
+    {
+        let call = engine.operation("payments.capture").policy(own).key("order-1");
+        assert_eq!(call.run_in(&mut db.begin(), async |_, _| Ok::<_, Error>(5)).await, Ok(5));
     }
 }
 
@@ -170,6 +209,10 @@ impl Transaction<Db> for Scripted {
 
     async fn complete(&mut self, _: &Complete) -> Result<CompleteReply, StoreError> {
         Ok(CompleteReply::Completed)
+    }
+
+    async fn undo_call(&mut self, _: u32) -> Result<(), StoreError> {
+        Ok(())
     }
 }
 

@@ -7,6 +7,7 @@ use syn::visit::{self, Visit};
 use syn::{Error, GenericArgument, Ident, PathArguments, PathSegment, Result, Type};
 
 use super::TO_KEEP;
+use crate::args::Tx;
 use crate::function::Function;
 use crate::operation::{Operation, is_same};
 
@@ -17,10 +18,11 @@ const DATABASES: [&str; 8] = ["Database", "Db", "Pg", "Postgres", "MySql", "Mysq
 
 pub(super) fn require_tx(operation: &Operation) -> Result<()> {
     let Operation { function, options, outside_tx, arguments, .. } = operation;
-    if let Some(both) = outside_tx.iter().find(|name| options.tx.as_ref().is_some_and(|tx| is_same(tx, name))) {
+    let tx = options.tx.as_ref().and_then(Tx::argument);
+    if let Some(both) = outside_tx.iter().find(|name| tx.is_some_and(|tx| is_same(tx, name))) {
         return Err(Error::new(both.span(), format!("`tx` and `outside_tx` cannot both name `{both}`")));
     }
-    let is_declared = |name: &Ident| options.tx.iter().chain(outside_tx).any(|other| is_same(other, name));
+    let is_declared = |name: &Ident| tx.into_iter().chain(outside_tx).any(|other| is_same(other, name));
     // A value that is compared, or that identifies the call, is data, such as a bank's transaction.
     let identifying = operation.identifying_words();
     let is_data = |name: &Ident| {
@@ -43,8 +45,8 @@ fn message(name: &Ident, has_tx: bool) -> String {
         "make all writes in the transaction that `tx` names".to_owned()
     } else {
         format!(
-            "write `tx = {name}` to commit both together, which requires a plain reference to an open Postgres \
-             transaction, or else take the pool and commit inside the body"
+            "write `tx = {name}` to commit both together, which requires a Postgres pool or a plain reference to an \
+             open Postgres transaction; on another database, take the pool and commit inside the body"
         )
     };
     format!(

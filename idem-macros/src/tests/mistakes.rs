@@ -51,9 +51,32 @@ fn tx_rejects_incompatible_options_and_must_name_a_reference_argument() {
     ] {
         assert!(with(args).starts_with(&format!("`{keyword}` cannot be used with `tx`: ")));
     }
-    for no_argument in [quote!(tx = id), quote!(tx = other), quote!(tx = pool.begin())] {
-        assert!(with(no_argument).starts_with("`tx` names the `&mut` or `&` argument"));
+    for no_argument in [quote!(tx = other), quote!(tx = pool.begin()), quote!(tx = app().db), quote!(tx = self.0)] {
+        assert!(with(no_argument).starts_with("`tx` names a pool, "));
     }
+}
+
+#[test]
+fn a_body_cannot_use_the_field_that_tx_names() {
+    let args = || quote!(name = "n", key = id, tx = self.db);
+    for body in [
+        quote!(query().execute(&self.db).await),
+        quote!(if a {
+            join!(self.db.begin())
+        }),
+        quote!(__self.db),
+    ] {
+        let message = error(args(), quote! { async fn f(&self, id: u8) -> R { #body } });
+        assert!(message.starts_with("this is the pool") && message.contains("`&mut *db`"), "{message}");
+    }
+    for body in [quote!(run(db, self.db_name)), quote!(self.audit.db), quote!(other(self).db)] {
+        expand(args(), quote! { async fn f(&self, id: u8) -> R { #body } });
+    }
+    let args = || quote!(name = "n", key = id, tx = app.db, skip(app));
+    assert!(error(args(), quote! { async fn f(app: &App, id: u8) -> R { app.db } }).starts_with("this is the pool"));
+    expand(args(), quote! { async fn f(app: &App, id: u8) -> R { audit.app.db } });
+    let namesake = error(args(), quote! { async fn f(app: &App, id: u8, db: u8) -> R { todo!() } });
+    assert_eq!(namesake, "the body gets this transaction as `db`, so rename the argument `db`");
 }
 
 #[test]

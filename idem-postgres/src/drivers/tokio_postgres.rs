@@ -1,5 +1,6 @@
 //! Transactions of tokio-postgres and deadpool-postgres.
 
+use tokio_postgres::error::Severity;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Error, Transaction};
 
@@ -19,7 +20,10 @@ macro_rules! adapt {
             }
 
             async fn query(&mut self, sql: &'static str, params: &[&[u8]]) -> Result<Vec<Vec<u8>>, PostgresError> {
-                fetch(self, sql, params).await.map_err(convert)
+                // Explicit types save the round trip that prepares the statement.
+                let params: Vec<_> = params.iter().map(|param| (param as &(dyn ToSql + Sync), Type::BYTEA)).collect();
+                let rows = self.query_typed(sql, &params).await.map_err(convert)?;
+                rows.iter().map(|row| row.try_get(0).map_err(convert)).collect()
             }
         }
 
@@ -29,17 +33,11 @@ macro_rules! adapt {
 
 adapt!(Transaction<'_>, &Transaction<'_>);
 #[cfg(feature = "deadpool-postgres")]
-adapt!(deadpool_postgres::Transaction<'_>, &deadpool_postgres::Transaction<'_>);
+adapt!(deadpool_postgres::Transaction<'_>, &deadpool_postgres::Transaction<'_>, deadpool_postgres::Client);
 
-async fn fetch(tx: &Transaction<'_>, sql: &str, params: &[&[u8]]) -> Result<Vec<Vec<u8>>, Error> {
-    // Explicit types save the round trip that prepares the statement.
-    let params: Vec<_> = params.iter().map(|param| (param as &(dyn ToSql + Sync), Type::BYTEA)).collect();
-    tx.query_typed(sql, &params).await?.iter().map(|row| row.try_get(0)).collect()
-}
-
-fn convert(error: Error) -> PostgresError {
-    match error.as_db_error() {
-        Some(error) => PostgresError::new(Some(error.code().code()), error.message()),
-        None => PostgresError::new(None, error),
-    }
+pub(super) fn convert(error: Error) -> PostgresError {
+    let Some(error) = error.as_db_error() else { return PostgresError::new(None, error) };
+    let mut converted = PostgresError::new(Some(error.code().code()), error.message());
+    converted.may_have_committed = matches!(error.parsed_severity(), Some(Severity::Fatal | Severity::Panic));
+    converted
 }

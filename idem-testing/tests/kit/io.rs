@@ -158,6 +158,10 @@ fn accepts_a_tx_call_that_never_waits_for_io() {
         async fn complete(&mut self, _: &Complete) -> Result<CompleteReply, StoreError> {
             Ok(CompleteReply::Completed)
         }
+
+        async fn undo_call(&mut self, _: u32) -> Result<(), StoreError> {
+            Ok(())
+        }
     }
     #[idempotent(name = "io.capture", key = order, tx = tx)]
     async fn capture(tx: &mut ReadyTx, order: u32) -> Result<u32, Error> {

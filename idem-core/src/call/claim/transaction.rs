@@ -16,30 +16,43 @@ use crate::policy::{ConfigError, OnConflict, OnOutage, Policy, millis};
 use crate::protocol::locate::Finding;
 use crate::protocol::{Claim, ClaimReply};
 use crate::record::{Origin, Token};
-use crate::store::Transaction;
 use crate::store::transaction::depth;
+use crate::store::{StoreError, Transaction};
+
+const NESTED_ON_POOL: &str = "an enclosing call has a transaction on the same pool, so this call would commit by \
+    itself, or wait for that call's locks; to join that transaction, take it as an `&mut` argument, as in \
+    `tx: &mut PgConnection`";
 
 impl Claiming {
     /// Claims the key in `tx`. The claim is held until the transaction ends, so there is no lease to renew.
     pub(crate) async fn claim_in<Via, X: Transaction<Via> + ?Sized>(
-        self: Box<Self>,
+        mut self: Box<Self>,
         tx: &mut X,
     ) -> Result<Box<Run>, EarlyReturn> {
-        // `max_attempts` cannot work here, because a rollback also undoes the attempt count.
-        let (index, decision) = if self.policy.get_max_attempts().is_some() {
+        let pool = tx.pool_id();
+        let is_nested_on_pool = pool.is_some_and(|pool| self.nesting.pools.contains(&pool));
+        self.nesting.pools.extend(pool);
+        let mut is_guarded = false;
+        let (index, decision) = if self.policy.needs_store() {
             (0, Err(Failure::Policy(ConfigError::Transaction)))
         } else if self.policy.confirms_writes() {
             (0, Err(Failure::Policy(ConfigError::UnsupportedDurability)))
+        } else if is_nested_on_pool {
+            (0, Err(Failure::Setup(StoreError::Config(NESTED_ON_POOL.into()))))
         } else if !self.span.has_identity() {
             let entered = self.span.inside(pin!(tx.enter_keyless_call(depth()))).await;
-            let is_guarded = matches!(entered, Ok(true));
-            let mut run = self.into_run(0, entered.map(|_| Decision::Unprotected).map_err(Failure::CannotCommit))?;
-            run.is_guarded = is_guarded;
-            return Ok(run);
+            is_guarded = matches!(entered, Ok(true));
+            (0, entered.map(|_| Decision::Unprotected).map_err(Failure::CannotCommit))
         } else {
             self.span.inside(pin!(self.decide_in(tx))).await
         };
-        self.into_run(index, decision)
+        let decision = decision.map_err(|failure| match failure {
+            Failure::CannotCommit(error) if pool.is_some() => Failure::NotBegun(error),
+            failure => failure,
+        });
+        let mut run = self.into_run(index, decision)?;
+        run.is_guarded = is_guarded;
+        Ok(run)
     }
 
     /// Claims the key, and polls if the policy is to wait. No statement or guard is open between polls, so the call can
@@ -52,6 +65,9 @@ impl Claiming {
                     Some(locations) => Box::pin(self.locate_and_enter(tx, locations)).await,
                     None => (0, self.enter(tx, self.claim.clone(), false).await),
                 };
+                if !matches!(decision, Ok(Decision::Acquired(..))) {
+                    tx.leave_call();
+                }
                 let Some(pause) = waiting.next_pause(&decision, self.policy.get_on_conflict()) else {
                     break (index, decision);
                 };
@@ -177,6 +193,6 @@ async fn check_snapshot<Via, X: Transaction<Via> + ?Sized>(tx: &mut X, claim: &C
         Ok(Some(cause)) => Failure::StaleSnapshot(cause),
         Err(error) => Failure::CannotCommit(error),
     };
-    tx.undo_call(depth()).await.map_err(Failure::CannotCommit)?;
+    tx.roll_back_call(depth()).await.map_err(Failure::CannotCommit)?;
     Err(failure)
 }

@@ -179,6 +179,10 @@ impl Transaction<()> for Tx {
     async fn complete(&mut self, _: &Complete) -> Result<CompleteReply, StoreError> {
         Ok(CompleteReply::Completed)
     }
+
+    async fn undo_call(&mut self, _: u32) -> Result<(), StoreError> {
+        Ok(())
+    }
 }
 
 #[tokio::test(start_paused = true)]

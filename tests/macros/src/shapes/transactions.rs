@@ -25,6 +25,11 @@ impl Transaction<Payments> for Tx<'_> {
         self.record = Some(request.finished());
         Ok(CompleteReply::Completed)
     }
+
+    async fn undo_call(&mut self, _: u32) -> Result<(), StoreError> {
+        self.rows.clear();
+        Ok(())
+    }
 }
 
 #[idempotent(name = "plain", key = order, tx = tx)]

@@ -3,6 +3,8 @@
 #[path = "../../../postgres/driver_suite.rs"]
 mod driver_suite;
 mod outbox;
+#[path = "../../../postgres/pools/on_sqlx.rs"]
+mod pools;
 mod sea;
 
 use idem::postgres::{PostgresError, PostgresStore, SCHEMA};

@@ -1,0 +1,68 @@
+//! A call's own transaction on a pool of deadpool-postgres.
+//!
+//! The driver's `Transaction` borrows its client, so a session cannot hold one. The body gets the client instead.
+
+use std::ptr;
+
+use deadpool_postgres::{Client, Pool, PoolError};
+
+use super::tokio_postgres::{TokioPostgres, convert};
+use crate::error::PostgresError;
+use crate::transaction::owned::{Owned, Session};
+
+impl idem_core::store::Pool<TokioPostgres> for Pool {
+    type Connection = Client;
+    type Transaction = Owned<Checkout>;
+
+    fn own_transaction(&self) -> Self::Transaction {
+        Owned::new(self.clone())
+    }
+}
+
+/// A client that is closed if it is dropped. It is `None` once the pool has it again.
+#[derive(Debug)]
+pub struct Checkout(Option<Client>);
+
+impl Session for Checkout {
+    type Via = TokioPostgres;
+    type Pool = Pool;
+    type Connection = Client;
+
+    const ROLLS_BACK_ON_RELEASE: bool = false;
+
+    fn pool_id(pool: &Pool) -> usize {
+        ptr::from_ref(pool.manager()).addr()
+    }
+
+    async fn acquire(pool: &Pool) -> Result<Self, PostgresError> {
+        match pool.get().await {
+            Ok(client) => Ok(Self(Some(client))),
+            Err(PoolError::Backend(error)) => Err(convert(error)),
+            Err(error) => Err(PostgresError::new(None, error)),
+        }
+    }
+
+    async fn begin(&mut self) -> Result<(), PostgresError> {
+        self.connection().batch_execute("BEGIN").await.map_err(convert)
+    }
+
+    fn connection(&mut self) -> &mut Client {
+        self.0.as_mut().expect("only the end of the session takes the client")
+    }
+
+    fn release(mut self) {
+        self.0 = None;
+    }
+
+    async fn roll_back(mut self) {
+        if self.connection().batch_execute("ROLLBACK").await.is_ok() {
+            self.release();
+        }
+    }
+}
+
+impl Drop for Checkout {
+    fn drop(&mut self) {
+        drop(self.0.take().map(Client::take));
+    }
+}

@@ -1,0 +1,83 @@
+//! Runs the suite on a pool of sqlx, and tests its savepoints. `tests/orm` includes this file for sqlx 0.9.
+
+#[path = "suite.rs"]
+mod suite;
+
+use std::time::Duration;
+
+use sqlx::postgres::PgPoolOptions;
+use sqlx::{Connection as _, Executor, PgConnection as Connection, PgPool as Pool};
+use suite::{BoxError, Shop, call, pay};
+
+/// `BEGIN`, the claim, the guard, the result, `COMMIT`, and the ping with which the pool takes a connection back.
+const ROUND_TRIPS_OF_A_FIRST_CALL: u64 = 6;
+
+/// The pool does not test idle connections, because it would close one whose test is cancelled.
+fn connect(url: &str, size: u32, timeout: Duration) -> Pool {
+    let options = PgPoolOptions::new().max_connections(size).acquire_timeout(timeout).test_before_acquire(false);
+    options.connect_lazy(url).expect("a valid URL")
+}
+
+fn is_idle(pool: &Pool) -> bool {
+    pool.num_idle() == pool.size() as usize
+}
+
+async fn run(db: &mut Connection, sql: &'static str) -> Result<(), BoxError> {
+    db.execute(sql).await?;
+    Ok(())
+}
+
+async fn insert(db: &mut Connection, order: &str) -> Result<(), BoxError> {
+    sqlx::query("INSERT INTO payments VALUES ($1)").bind(order).execute(db).await?;
+    Ok(())
+}
+
+/// Makes a write of the service's own, outside a transaction.
+async fn note(pool: &Pool) -> Result<(), BoxError> {
+    pool.execute("INSERT INTO notes DEFAULT VALUES").await?;
+    Ok(())
+}
+
+/// Books a payment in a savepoint, after it has rolled back another one.
+async fn insert_in_savepoints(db: &mut Connection, order: &str) -> Result<(), BoxError> {
+    let mut discarded = db.begin().await?;
+    insert(&mut discarded, order).await?;
+    discarded.rollback().await?;
+    let mut kept = db.begin().await?;
+    insert(&mut kept, order).await?;
+    Ok(kept.commit().await?)
+}
+
+#[tokio::test]
+async fn a_begin_in_the_body_is_a_savepoint_wherever_the_call_is_cancelled() {
+    let Some(shop) = Shop::start(&[]) else { return };
+    shop.cancel_everywhere(shop.server.port(), insert_in_savepoints).await;
+}
+
+#[tokio::test]
+async fn the_services_own_transactions_work_after_any_call() {
+    let Some(shop) = Shop::start(&[]) else { return };
+    let pool = shop.pool(1);
+    let mut notes = 0;
+    for (order, leaks, fails) in
+        [("a", false, false), ("a", false, false), ("b", false, true), ("c", true, false), ("d", true, true)]
+    {
+        let body = async |db: &mut Connection, _| {
+            if leaks {
+                std::mem::forget(db.begin().await?);
+            }
+            insert(db, order).await?;
+            if fails { Err(BoxError::from("declined")) } else { Ok(()) }
+        };
+        assert_eq!(call(order).run_on(&pool, body).await.is_err(), fails, "{order}");
+
+        note(&pool).await.unwrap();
+        let mut tx = pool.begin().await.unwrap();
+        run(&mut tx, "INSERT INTO notes DEFAULT VALUES").await.unwrap();
+        tx.commit().await.unwrap();
+        notes += 2;
+        assert_eq!(shop.number("SELECT count(*) FROM notes"), notes, "{order}");
+    }
+    assert_eq!(shop.stored(), (2, 2));
+    assert!(!pay(&pool, "d").await.unwrap().is_replayed());
+}

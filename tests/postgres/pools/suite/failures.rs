@@ -1,0 +1,192 @@
+//! A call that fails commits nothing, and reports whether a retry can help.
+
+use std::future::pending;
+use std::time::Duration;
+
+use idem::call::Call;
+use idem::postgres::PostgresError;
+use idem::store::StoreErrorKind;
+use idem::{ErrorKind, Policy};
+use test_support::Proxy;
+use tokio::sync::Notify;
+
+use super::{
+    BoxError, Pool, Shop, call, connect, engine, eventually, idem_error, insert, note, pay, pool_at, run, url,
+};
+
+const UNAVAILABLE: ErrorKind = ErrorKind::Store(StoreErrorKind::Unavailable);
+
+/// Returns a call with the key "order", and one without a key.
+fn calls() -> [Call; 2] {
+    [call("order"), engine().operation("pay").policy(Policy::inherit().run_without_key()).key(&None::<&str>)]
+}
+
+impl Shop {
+    /// Checks that nothing was committed, and that the pool's only connection is outside a transaction.
+    async fn assert_rolled_back(&self, pool: &Pool, case: &str) {
+        self.sql("DELETE FROM notes");
+        note(pool).await.expect("the connection is usable");
+        assert_eq!((self.stored(), self.number("SELECT count(*) FROM notes")), ((0, 0), 1), "{case}");
+    }
+}
+
+#[tokio::test]
+async fn an_error_is_rolled_back_before_the_call_returns() {
+    let Some(shop) = Shop::start(&[]) else { return };
+    let pool = shop.pool(1);
+    for call in calls() {
+        let declined = call.run_on(&pool, async |db, _| {
+            insert(db, "order").await?;
+            Err::<(), BoxError>("declined".into())
+        });
+        assert_eq!(declined.await.unwrap_err().to_string(), "declined");
+        // This blocks the runtime, so a rollback in the background could not have run.
+        assert_eq!(shop.open_transactions(), 0);
+        shop.assert_rolled_back(&pool, "an error").await;
+    }
+    for call in calls() {
+        call.run_on(&pool, async |db, _| insert(db, "order").await).await.unwrap();
+    }
+    assert_eq!(shop.stored(), (2, 1));
+}
+
+#[tokio::test]
+async fn a_panic_is_rolled_back() {
+    let Some(shop) = Shop::start(&[]) else { return };
+    let pool = shop.pool(1);
+    for call in calls() {
+        let shared = pool.clone();
+        let task = tokio::spawn(async move {
+            let panicking = call.run_on(&shared, async |db, _| -> Result<(), BoxError> {
+                insert(db, "order").await?;
+                panic!("a bug in the body")
+            });
+            panicking.await
+        });
+        assert!(task.await.unwrap_err().is_panic());
+        shop.assert_rolled_back(&pool, "a panic").await;
+    }
+}
+
+#[tokio::test]
+async fn a_body_that_breaks_its_transaction_and_returns_ok_fails_the_call() {
+    let Some(shop) = Shop::start(&[]) else { return };
+    shop.sql("CREATE TABLE seats (number int UNIQUE DEFERRABLE INITIALLY DEFERRED)");
+    let pool = shop.pool(1);
+    for (statement, sqlstate) in [
+        ("SELECT 1 / 0", Some("25P02")),
+        ("COMMIT", None),
+        ("ROLLBACK", None),
+        ("ROLLBACK; BEGIN; INSERT INTO payments VALUES ('later')", None),
+        ("INSERT INTO seats VALUES (1), (1)", Some("23505")),
+    ] {
+        for call in calls() {
+            let careless = call.run_on(&pool, async |db, _| {
+                insert(db, "order").await?;
+                let _ = run(db, statement).await;
+                Ok(())
+            });
+            let error = idem_error(careless.await);
+            assert_eq!((error.kind(), error.follows_body(), error.may_have_run()), (UNAVAILABLE, true, false));
+            assert_eq!(error.to_string(), "pay: the transaction could not commit, and was rolled back");
+            if sqlstate.is_some() {
+                assert_eq!(PostgresError::find(&error).and_then(PostgresError::sqlstate), sqlstate);
+            }
+            shop.assert_rolled_back(&pool, statement).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_cancelled_nested_call_fails_its_caller() {
+    let Some(shop) = Shop::start(&[]) else { return };
+    let pool = shop.pool(1);
+    for outer in calls() {
+        let outer = outer.run_on(&pool, async |db, _| {
+            let started = Notify::new();
+            let inner = call("inner").run_in(db, async |db, _| {
+                insert(db, "inner").await?;
+                started.notify_one();
+                pending::<Result<(), BoxError>>().await
+            });
+            tokio::select! {
+                output = inner => output,
+                () = started.notified() => Ok(()),
+            }
+        });
+        assert_eq!(idem_error(outer.await).kind(), UNAVAILABLE);
+        shop.assert_rolled_back(&pool, "a cancelled nested call").await;
+    }
+}
+
+/// Makes `COMMIT` wait until `gate` advances.
+const PAUSE_COMMIT: &str = "
+    CREATE SEQUENCE gate;
+    CREATE FUNCTION pause() RETURNS trigger LANGUAGE plpgsql AS $$
+    BEGIN
+        WHILE NOT (SELECT is_called FROM gate) LOOP PERFORM pg_sleep(0.01); END LOOP;
+        RETURN NULL;
+    END $$;
+    CREATE CONSTRAINT TRIGGER pause AFTER INSERT ON payments INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION pause()";
+
+#[tokio::test]
+async fn a_lost_reply_to_commit_is_ambiguous_and_its_retry_replays() {
+    let Some(shop) = Shop::start(&[]) else { return };
+    shop.sql(PAUSE_COMMIT);
+    let proxy = Proxy::start(shop.server.port()).unwrap();
+    let pool = pool_at(proxy.port(), 1);
+    let cut = async {
+        eventually("the commit runs", || shop.sessions("wait_event = 'PgSleep'") == 1).await;
+        proxy.cut();
+    };
+    let error = idem_error(tokio::join!(pay(&pool, "order"), cut).0);
+    assert_eq!(error.kind(), ErrorKind::Store(StoreErrorKind::Ambiguous));
+    assert!(error.is_retryable() && error.may_have_run(), "{error:?}");
+
+    shop.sql("SELECT nextval('gate')");
+    eventually("the commit finishes", || shop.stored() == (1, 1)).await;
+    assert!(pay(&pool, "order").await.unwrap().is_replayed());
+}
+
+#[tokio::test]
+async fn a_full_pool_or_an_outage_is_a_store_error_before_the_body() {
+    let Some(shop) = Shop::start(&[]) else { return };
+    let proxy = Proxy::start(shop.server.port()).unwrap();
+    let pool = connect(&url(proxy.port()), 1, Duration::from_secs(2));
+    let assert_refused = async |call: Call| {
+        let error = idem_error(call.run_on(&pool, async |_, _| -> Result<(), BoxError> { panic!("it ran") }).await);
+        assert_eq!((error.kind(), error.follows_body(), error.is_retryable()), (UNAVAILABLE, false, true));
+        assert_eq!(error.to_string(), "pay: the database request failed, so the body did not run");
+    };
+    let started = Notify::new();
+    let may_finish = Notify::new();
+    let holder = call("holder").run_on(&pool, async |_, _| {
+        started.notify_one();
+        may_finish.notified().await;
+        Ok::<_, BoxError>(())
+    });
+    let crowded_out = async {
+        started.notified().await;
+        assert_refused(call("order")).await;
+        may_finish.notify_one();
+    };
+    tokio::join!(holder, crowded_out).0.unwrap();
+
+    proxy.refuse(true);
+    proxy.cut();
+    // The first call finds a broken connection, and the second cannot open one.
+    for call in calls() {
+        assert_refused(call).await;
+    }
+    proxy.refuse(false);
+    assert!(!pay(&pool, "order").await.unwrap().is_replayed());
+}
+
+#[tokio::test]
+async fn a_missing_schema_is_a_config_error() {
+    let Some(shop) = Shop::start(&[]) else { return };
+    shop.sql("DROP FUNCTION idem_claim");
+    let pool = shop.pool(1);
+    assert_eq!(idem_error(pay(&pool, "order").await).kind(), ErrorKind::Config);
+    shop.assert_rolled_back(&pool, "a failed claim").await;
+}
