@@ -1,6 +1,7 @@
-//! `PostgresStore` with and without group commit, and the latency that `tx` adds to a transaction.
+//! `PostgresStore` with and without group commit, and the cost of `tx`.
 
 pub(crate) mod burst;
+mod pools;
 mod throughput;
 mod transactions;
 
@@ -12,6 +13,7 @@ use test_support::{Postgres, Proxy};
 use tokio::runtime::Runtime;
 
 use self::burst::Bursts;
+use self::pools::Pools;
 use self::throughput::Throughput;
 use self::transactions::Transactions;
 use crate::failure::Failure;
@@ -26,12 +28,14 @@ const TABLES: &str = r#"
     CREATE INDEX ON keys (expires_at)"#;
 const CLAIM: &str = "INSERT INTO keys VALUES ($1, NULL, now() + interval '1 day') ON CONFLICT DO NOTHING";
 const COMPLETE: &str = "UPDATE keys SET result = $2 WHERE key = $1";
+const READ: &str = "SELECT result FROM keys WHERE key = $1";
 
 #[derive(Serialize)]
 pub(crate) struct Report {
     store: Throughput,
     transactions: Transactions,
     bursts: Bursts,
+    pools: Pools,
 }
 
 pub(crate) fn measure(runtime: &Runtime, plan: Plan) -> Result<Report, Failure> {
@@ -46,12 +50,14 @@ pub(crate) fn measure(runtime: &Runtime, plan: Plan) -> Result<Report, Failure> 
             store: throughput::measure(&server.url(), &proxy, &far, plan).await?,
             transactions: transactions::measure(&proxy, &far, 20 * plan.rounds).await?,
             bursts: burst::measure(&server, &proxy, &far).await?,
+            // This comes last, because its large results leave the server with much to write.
+            pools: pools::measure(&server.url(), &proxy, &far, plan).await?,
         })
     })
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}\n{}\n{}", self.store, self.transactions, self.bursts)
+        write!(f, "{}\n{}\n{}\n{}", self.store, self.transactions, self.pools, self.bursts)
     }
 }

@@ -10,7 +10,7 @@ use sqlx::PgPool;
 use sqlx::postgres::PgPoolOptions;
 use test_support::{Direction, Proxy};
 
-use super::{CLAIM, COMPLETE};
+use super::{CLAIM, COMPLETE, READ};
 use crate::deduplicate::Deduplicate;
 use crate::effect;
 use crate::failure::Failure;
@@ -62,8 +62,7 @@ impl Deduplicate for Contender {
             }
             Self::ByHand(pool) => {
                 if sqlx::query(CLAIM).bind(order).execute(pool).await?.rows_affected() == 0 {
-                    let read = sqlx::query_scalar("SELECT result FROM keys WHERE key = $1");
-                    return Ok(read.bind(order).fetch_one(pool).await?);
+                    return Ok(sqlx::query_scalar(READ).bind(order).fetch_one(pool).await?);
                 }
                 let receipt = effect::effect(order).await;
                 sqlx::query(COMPLETE).bind(order).bind(&receipt).execute(pool).await?;

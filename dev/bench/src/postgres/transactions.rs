@@ -68,7 +68,7 @@ pub(super) async fn measure(proxy: &Proxy, url: &str, samples: usize) -> Result<
     })))
 }
 
-async fn book(tx: &mut PgConnection) -> Result<(), Failure> {
+pub(super) async fn book(tx: &mut PgConnection) -> Result<(), Failure> {
     for cents in [4200_i64, -4200] {
         sqlx::query("INSERT INTO payments (cents) VALUES ($1)").bind(cents).execute(&mut *tx).await?;
     }
