@@ -13,7 +13,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use idem::postgres::{PostgresStore, SCHEMA};
 use idem::{Engine, Outcome, idempotent};
-use sqlx::{Executor, PgConnection, PgPool};
+use sqlx::{Executor, PgPool};
 
 /// What goes wrong after the payment has been inserted.
 #[derive(Debug, Clone, Copy)]
@@ -22,10 +22,11 @@ enum Fault {
     Hang,
 }
 
-#[idempotent(name = "example.capture", key = order, tx = tx, skip(fault))]
-async fn capture(tx: &mut PgConnection, order: &str, cents: i64, fault: Option<Fault>) -> Result<Outcome<i64>> {
+#[idempotent(name = "example.capture", key = order, tx = db, skip(fault))]
+async fn capture(db: &PgPool, order: &str, cents: i64, fault: Option<Fault>) -> Result<Outcome<i64>> {
+    // Here, `db` is the open transaction.
     let insert = sqlx::query_scalar("INSERT INTO example_payments (order_id, cents) VALUES ($1, $2) RETURNING id");
-    let payment: i64 = insert.bind(order).bind(cents).fetch_one(tx).await?;
+    let payment: i64 = insert.bind(order).bind(cents).fetch_one(&mut *db).await?;
     match fault {
         Some(Fault::Error) => bail!("the ledger is closed"),
         Some(Fault::Hang) => std::future::pending().await,
@@ -43,18 +44,16 @@ async fn main() -> Result<()> {
     engine.ready().await?;
     idem::install(engine)?;
 
-    // One message is delivered four times, to a careless handler that always commits.
+    // One message is delivered four times. idem commits only the delivery that succeeds first.
     for fault in [Some(Fault::Error), Some(Fault::Hang), None, None] {
-        let mut tx = pool.begin().await?;
-        let call = match tokio::time::timeout(Duration::from_secs(2), capture(&mut tx, "order-1", 4200, fault)).await {
+        let call = match tokio::time::timeout(Duration::from_secs(2), capture(&pool, "order-1", 4200, fault)).await {
             Ok(Ok(payment)) if payment.is_replayed() => format!("replayed payment {}", *payment),
             Ok(Ok(payment)) => format!("booked payment {}", *payment),
             Ok(Err(error)) => format!("failed: {error}"),
             Err(_) => "timed out".to_owned(),
         };
-        let commit = if tx.commit().await.is_ok() { "committed" } else { "commit rejected" };
         let payments: i64 = sqlx::query_scalar("SELECT count(*) FROM example_payments").fetch_one(&pool).await?;
-        println!("{call}; {commit}; payments: {payments}");
+        println!("{call}; payments: {payments}");
     }
     Ok(())
 }

@@ -6,18 +6,18 @@
 //! ```
 //!
 //! The commit and the stored response are still two writes, so a crash between them lets a retry run again. To rule
-//! that out, call a function that has `tx = tx`.
+//! that out, call a function whose `tx` is the pool.
 
 use std::time::Duration;
 
 use axum::Router;
 use axum::http::StatusCode;
-use axum::middleware::from_extractor_with_state;
 use axum::routing::post;
 use idem::Engine;
 use idem::http::IdempotencyLayer;
 use idem::postgres::{PostgresStore, SCHEMA};
-use sqlx::PgPool;
+use sqlx::postgres::PgPoolOptions;
+use sqlx::{Executor, PgPool, Row};
 use tower_http::timeout::TimeoutLayer;
 
 pub(crate) type Tx = axum_sqlx_tx::Tx<sqlx::Postgres>;
@@ -32,9 +32,14 @@ pub(crate) async fn create_order(mut tx: Tx, item: String) -> Result<(StatusCode
 
 pub(crate) fn idempotency(engine: &Engine) -> IdempotencyLayer {
     // A real service returns the authenticated account.
-    let layer = IdempotencyLayer::new(engine, |_| Some("acme")).name("orders.create");
-    // A disconnect or the outer timeout would cancel a request without a key, possibly in `begin`.
-    layer.required()
+    IdempotencyLayer::new(engine, |_| Some("acme")).name("orders.create").required()
+}
+
+/// The hook closes a connection that a cancelled `begin` has left inside a transaction, as on sqlx 0.8.4 to 0.8.6.
+pub(crate) fn pool_options() -> PgPoolOptions {
+    PgPoolOptions::new().after_release(|connection, _| {
+        Box::pin(async move { connection.fetch_one("SELECT now() = statement_timestamp()").await?.try_get(0) })
+    })
 }
 
 pub(crate) fn app(engine: &Engine, pool: PgPool) -> Router {
@@ -44,9 +49,6 @@ pub(crate) fn app(engine: &Engine, pool: PgPool) -> Router {
     Router::new()
         .route("/orders", post(create_order))
         .layer(timeout(Duration::from_secs(10))) // ends a hung handler, but never interrupts a commit
-        // Begins outside that timeout, because sqlx 0.8 does not roll back a cancelled `begin`.
-        // It begins for every route above, and only POST and PATCH are safe from a disconnect.
-        .route_layer(from_extractor_with_state::<Tx, _>(state.clone()))
         .layer(transaction)
         .layer(idempotency(engine))
         .layer(timeout(Duration::from_secs(15))) // ends a stalled upload
@@ -56,7 +58,7 @@ pub(crate) fn app(engine: &Engine, pool: PgPool) -> Router {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_writer(std::io::stderr).init();
-    let pool = PgPool::connect(&std::env::var("DATABASE_URL").map_err(|_| "set DATABASE_URL")?).await?;
+    let pool = pool_options().connect(&std::env::var("DATABASE_URL").map_err(|_| "set DATABASE_URL")?).await?;
     sqlx::raw_sql(SCHEMA).execute(&pool).await?;
     sqlx::raw_sql(TABLES).execute(&pool).await?;
     let engine = Engine::new(PostgresStore::new(&pool));

@@ -235,10 +235,10 @@ fn the_postgres_example_books_one_payment_for_four_deliveries() {
     let _alone = STAGE.lock().unwrap_or_else(PoisonError::into_inner);
     let Some(server) = test_support::Postgres::start_or_skip(&[]) else { return };
     let expected = [
-        "failed: the ledger is closed; committed; payments: 0",
-        "timed out; commit rejected; payments: 0",
-        "booked payment 3; committed; payments: 1",
-        "replayed payment 3; committed; payments: 1",
+        "failed: the ledger is closed; payments: 0",
+        "timed out; payments: 0",
+        "booked payment 3; payments: 1",
+        "replayed payment 3; payments: 1",
     ];
     assert_eq!(printed_with("postgres_tx", "DATABASE_URL", Some(server.url())).lines().collect::<Vec<_>>(), expected);
 }

@@ -32,11 +32,11 @@ const NO_TRANSACTION: &str = "25P01";
 /// ```
 /// use idem::queue::{Message, outbox};
 ///
-/// async fn confirm(pool: &sqlx::PgPool, order: i64) -> Result<(), sqlx::Error> {
-///     let mut tx = pool.begin().await?;
-///     sqlx::query("UPDATE orders SET confirmed = true WHERE id = $1").bind(order).execute(&mut *tx).await?;
-///     outbox::enqueue(&mut tx, "shipments", &Message::new(order.to_string())).await?;
-///     tx.commit().await
+/// #[idem::idempotent(name = "orders.confirm", key = order, tx = db)]
+/// async fn confirm(db: &sqlx::PgPool, order: i64) -> anyhow::Result<()> {
+///     sqlx::query("UPDATE orders SET confirmed = true WHERE id = $1").bind(order).execute(&mut *db).await?;
+///     outbox::enqueue(db, "shipments", &Message::new(order.to_string())).await?;
+///     Ok(())
 /// }
 /// ```
 pub async fn enqueue(tx: &mut PgConnection, destination: &str, message: &Message) -> Result<String, sqlx::Error> {

@@ -16,7 +16,6 @@ use futures_util::stream;
 use idem::postgres::{PostgresStore, SCHEMA};
 use idem::{Engine, OnConflict, Policy};
 use sqlx::PgPool;
-use sqlx::postgres::PgPoolOptions;
 use test_support::{Direction, Postgres, Proxy};
 use tokio::net::TcpListener;
 use tokio::sync::Mutex;
@@ -146,11 +145,11 @@ async fn a_stalled_upload_ends() {
 }
 
 #[tokio::test]
-async fn no_timeout_cancels_a_stalled_begin() {
+async fn a_begin_that_times_out_leaves_no_transaction_open() {
     let Some(shop) = Shop::start(Transaction::Inside).await else { return };
     let proxy = Proxy::start(shop.server.port()).expect("a proxy");
     let url = format!("postgres://postgres@127.0.0.1:{}/postgres", proxy.port());
-    let pool = PgPoolOptions::new().test_before_acquire(false).connect(&url).await.expect("a pool");
+    let pool = example::pool_options().test_before_acquire(false).connect(&url).await.expect("a pool");
     let engine = Engine::in_memory();
     let app = example::app(&engine, pool);
     let post = |request: http::request::Builder| app.clone().oneshot(request.body(Body::from("book")).unwrap());
@@ -167,6 +166,6 @@ async fn no_timeout_cancels_a_stalled_begin() {
     assert_eq!(response.unwrap().status(), 504);
     proxy.hold(Direction::ToClient, false);
     assert_eq!(engine.shutdown(LONG).await, 0);
-    assert_eq!(shop.count("pg_stat_activity WHERE state = 'idle in transaction'").await, 0);
-    assert_eq!(shop.count("orders").await, 1);
+    eventually(async || shop.count("pg_stat_activity WHERE state = 'idle in transaction'").await == 0).await;
+    assert_eq!(shop.count("orders").await, 0);
 }

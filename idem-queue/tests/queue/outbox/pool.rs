@@ -4,10 +4,11 @@ use std::cell::Cell;
 use std::future::pending;
 use std::time::{Duration, Instant};
 
-use idem_queue::outbox::Relay;
-use idem_queue::{Consumer, Message, Publisher, json};
+use idem::Engine;
+use idem_queue::outbox::{Relay, enqueue};
+use idem_queue::{Consumer, Message, Publisher, Rules, json};
+use sqlx::PgPool;
 use sqlx::postgres::PgPoolOptions;
-use sqlx::{PgPool, PgTransaction};
 use test_support::{Direction, Proxy, cancel_after};
 use tokio::time::{sleep, timeout};
 
@@ -138,40 +139,61 @@ async fn a_relay_on_a_locked_table_keeps_one_session_and_leaves_the_pool_to_the_
     running.abort();
 }
 
-const BEGIN: &str = "\
-async fn begin(pool: &PgPool) -> anyhow::Result<PgTransaction<'static>> {
-    let pool = pool.clone();
-    Ok(tokio::spawn(async move { pool.begin().await }).await??)
-}";
+/// The manual's handler.
+#[idem::idempotent(name = "orders.book", key = order, tx = db, engine = engine, skip(engine))]
+async fn book(engine: &Engine, db: &PgPool, order: i64) -> anyhow::Result<()> {
+    sqlx::query("INSERT INTO bookings VALUES ($1)").bind(order).execute(&mut *db).await?;
+    enqueue(db, "shipments", &Message::new(order.to_string())).await?;
+    Ok(())
+}
 
-async fn begin(pool: &PgPool) -> anyhow::Result<PgTransaction<'static>> {
-    let pool = pool.clone();
-    Ok(tokio::spawn(async move { pool.begin().await }).await??)
+impl Outbox {
+    /// Creates the handler's tables, and publishes a message for it.
+    async fn prepare_booking(&self) -> Engine {
+        self.execute(idem::postgres::SCHEMA).await;
+        self.execute("CREATE TABLE bookings (order_id bigint)").await;
+        self.broker.publish(&[Message::new("7")]).await;
+        Engine::transactions_only().build().unwrap()
+    }
 }
 
 #[tokio::test]
 async fn the_manuals_handler_loses_no_write_of_the_service_if_its_begin_times_out() {
-    let page = include_str!("../../../../docs/queues.md");
-    assert!(page.contains(BEGIN) && page.contains("let mut tx = begin(pool).await?;"));
-    assert_eq!(include_str!("pool.rs").matches(BEGIN).count(), 2);
-
     let Some(outbox) = Outbox::start().await else { return };
+    let engine = outbox.prepare_booking().await;
     let service = Service::start(&outbox).await;
     service.expect_durable_write(&outbox).await;
-    outbox.broker.publish(&[Message::new("7")]).await;
-    let pool = &service.pool;
-    let begun = Cell::new(false);
-    let handler = json(async |_: i64| {
-        let tx = begin(pool).await?;
-        begun.set(true);
-        anyhow::Ok(tx.commit().await?)
-    });
+    let handler = json(|order| book(&engine, &service.pool, order));
     let (failed, mut failures) = tokio::sync::mpsc::unbounded_channel();
     let consumer = Consumer::new(outbox.broker.source().await).handler_timeout(ms(200));
     service.proxy.hold(Direction::ToClient, true);
     consumer.on_failure(move |_| _ = failed.send(())).run(handler, failures.recv()).await.unwrap();
-    assert!(!begun.get());
     until(async || service.proxy.held(Direction::ToClient) > 0).await;
     service.proxy.hold(Direction::ToClient, false);
     service.expect_durable_write(&outbox).await;
+    assert_eq!(outbox.rows().await, 0);
+}
+
+#[tokio::test]
+async fn the_manuals_handler_dead_letters_nothing_while_postgres_is_down() {
+    let Some(outbox) = Outbox::start().await else { return };
+    let engine = outbox.prepare_booking().await;
+    let proxy = Proxy::start(outbox.postgres.port()).unwrap();
+    proxy.refuse(true);
+    let url = format!("postgres://postgres@127.0.0.1:{}/postgres", proxy.port());
+    let pool = PgPoolOptions::new().acquire_timeout(ms(500)).connect_lazy(&url).unwrap();
+    let calls = Cell::new(0);
+    let handler = json(|order| {
+        calls.update(|calls| calls + 1);
+        book(&engine, &pool, order)
+    });
+    // One failure of the handler's own would dead-letter the message.
+    let rules = Rules::new().max_failures(1).min_age(Duration::ZERO).backoff(ms(10), ms(20));
+    let outage = async {
+        until(async || calls.get() > 3).await;
+        proxy.refuse(false);
+        until(async || outbox.rows().await == 1).await;
+    };
+    Consumer::new(outbox.broker.source().await).rules(rules).run(handler, outage).await.unwrap();
+    assert_eq!(outbox.postgres.psql("SELECT * FROM bookings").unwrap(), "7");
 }
