@@ -13,7 +13,7 @@ use idem_core::{Durability, Identity, Store};
 
 use crate::error::SqliteError;
 use crate::file::File;
-use crate::worker::WorkerHandle;
+use crate::worker::{DEFAULT_TIMEOUT, WorkerHandle};
 
 /// How long the checks at startup wait for a lock, such as that of a backup. The engine gives them ten seconds.
 const READY_WAIT: Duration = Duration::from_secs(9);
@@ -35,6 +35,8 @@ const READY_WAIT: Duration = Duration::from_secs(9);
 ///
 /// A write is acknowledged only once it is on disk, so [`Durability::Fsynced`] is supported but adds nothing. A policy
 /// with [`Durability::Replicated`] is a configuration error.
+///
+/// One flush can take seconds, so the default [`store_timeout`](idem_core::EngineBuilder::store_timeout) is ten seconds.
 ///
 /// Requests run on the store's own thread, where up to 64 share a commit, and never block the runtime. A paused tokio
 /// clock skips ahead while that thread works, which makes requests time out. Use the in-memory store in such tests.
@@ -109,6 +111,10 @@ impl SqliteStore {
 }
 
 impl Store for SqliteStore {
+    fn default_timeout(&self) -> Duration {
+        DEFAULT_TIMEOUT
+    }
+
     fn set_timeout(&mut self, timeout: Duration) {
         self.worker.timeout = timeout;
     }

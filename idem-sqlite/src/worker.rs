@@ -13,6 +13,10 @@ use crate::file::File;
 use crate::table::Table;
 use crate::turns::{LOCK_WAIT, Turns, retry_while_busy};
 
+/// One flush can take seconds on a busy disk. A claim that times out meanwhile is still written, and blocks an
+/// `at_most_once` key if the process exits before it is withdrawn.
+pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+
 const MAX_BATCH: usize = 64;
 /// Limits the cancelled requests that pile up behind a stuck disk. Further requests wait in their callers.
 const QUEUE_CAPACITY: usize = 1024;
@@ -32,7 +36,7 @@ impl WorkerHandle {
         let (jobs, queue) = mpsc::channel(QUEUE_CAPACITY);
         let worker = Worker { queue, jobs: Vec::new(), sweep_debt: 0, has_warned: false };
         thread::Builder::new().name("idem-sqlite".to_owned()).spawn(move || worker.serve(&file))?;
-        Ok(Self { jobs, timeout: Duration::from_secs(10) })
+        Ok(Self { jobs, timeout: DEFAULT_TIMEOUT })
     }
 
     /// Runs `work` in a transaction, and returns its output once that is on disk. If the transaction fails, `work` runs

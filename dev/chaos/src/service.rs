@@ -213,7 +213,8 @@ fn connect(Args { setup, options, worker, urls, .. }: &Args) -> Result<(Vec<Engi
         Setup::Sentinel | Setup::SentinelReplicated => {
             options.engine(*setup, RedisStore::from_sentinels(urls, &format!("redis://{MASTER_NAME}"))?)
         }
-        Setup::Sqlite => options.engine(*setup, SqliteStore::open(&urls[0])?),
+        // With the default timeout, calls would outlast the faults instead of failing.
+        Setup::Sqlite => options.engine(*setup, SqliteStore::open(&urls[0])?).store_timeout(Duration::from_secs(1)),
         Setup::Migration => return Ok((rollout::engines(&urls[0], &urls[urls.len() - 1], options)?, None)),
         _ => options.engine(*setup, RedisStore::from_url(&urls[0])?),
     };

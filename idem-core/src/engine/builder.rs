@@ -22,7 +22,8 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(3600);
 pub struct EngineBuilder {
     pub(crate) settings: Settings,
     store: Box<dyn AnyStore>,
-    store_timeout: Duration,
+    /// `None` leaves each store its own default.
+    store_timeout: Option<Duration>,
     fallbacks: Vec<Fallback>,
 }
 
@@ -47,7 +48,7 @@ impl EngineBuilder {
                 has_readable_keys: false,
             },
             store: Box::new(store),
-            store_timeout: Duration::from_secs(1),
+            store_timeout: None,
             fallbacks: Vec::new(),
         }
     }
@@ -99,7 +100,10 @@ impl EngineBuilder {
         self
     }
 
-    /// Sets the timeout for store requests, from 10 ms to one hour. Default: 1 s.
+    /// Sets the timeout for store requests, from 10 ms to one hour. Default: 1 s, or 10 s for SQLite.
+    ///
+    /// This also applies to the store of each [`Fallback`]. Without it, each store has
+    /// [its own default](Store::default_timeout).
     ///
     /// Most of idem's other time limits are multiples of this one:
     ///
@@ -128,7 +132,7 @@ impl EngineBuilder {
     /// Requests that may carry a large result get an extra second per 10 MB beyond the first MiB, up to 10 s. Because a
     /// claim may return a stored result, its allowance is based on [`Policy::max_result`].
     pub fn store_timeout(mut self, timeout: Duration) -> Self {
-        self.store_timeout = timeout;
+        self.store_timeout = Some(timeout);
         self
     }
 
@@ -146,7 +150,7 @@ impl EngineBuilder {
     /// Returns [`ConfigError`] if a setting is invalid.
     pub fn build(self) -> Result<Engine, ConfigError> {
         self.settings.policy.check_for(|level| self.store.supports(level))?;
-        if !(MIN_TIMEOUT..=MAX_TIMEOUT).contains(&self.store_timeout) {
+        if self.store_timeout.is_some_and(|timeout| !(MIN_TIMEOUT..=MAX_TIMEOUT).contains(&timeout)) {
             return Err(ConfigError::StoreTimeout);
         }
         fallback::check(&self.fallbacks, self.settings.policy)?;
@@ -158,14 +162,9 @@ impl EngineBuilder {
         // The engines of fallback stores share the tracker, so that a shutdown also waits for calls whose records are
         // in those stores.
         let running = TaskTracker::new();
-        let build = |store, required, fallbacks| {
-            Engine::from_parts(
-                self.settings.clone(),
-                Client::new(store, self.store_timeout),
-                required,
-                running.clone(),
-                fallbacks,
-            )
+        let build = |store: Box<dyn AnyStore>, required, fallbacks| {
+            let timeout = self.store_timeout.unwrap_or_else(|| store.default_timeout().clamp(MIN_TIMEOUT, MAX_TIMEOUT));
+            Engine::from_parts(self.settings.clone(), Client::new(store, timeout), required, running.clone(), fallbacks)
         };
         let mut sources = Vec::new();
         for Fallback { rule, stores, durability } in self.fallbacks {

@@ -201,6 +201,10 @@ impl Cached {
 }
 
 impl<S: Store> Store for CachedStore<S> {
+    fn default_timeout(&self) -> Duration {
+        self.store.default_timeout()
+    }
+
     fn set_timeout(&mut self, timeout: Duration) {
         self.timeout = Some(timeout);
         self.store.set_timeout(timeout);

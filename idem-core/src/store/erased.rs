@@ -24,6 +24,7 @@ macro_rules! any_store {
     ($($step:ident: $request:ty => $reply:ty),* $(,)?) => {
         pub(crate) trait AnyStore: fmt::Debug + Send + Sync {
             fn type_of(&self) -> TypeId;
+            fn default_timeout(&self) -> Duration;
             fn set_timeout(&mut self, timeout: Duration);
             fn ready(&self) -> BoxFuture<'_, Result<(), Cause>>;
             fn location(&self) -> Option<String>;
@@ -42,6 +43,10 @@ macro_rules! any_store {
         impl<S: Store> AnyStore for S {
             fn type_of(&self) -> TypeId {
                 TypeId::of::<S>()
+            }
+
+            fn default_timeout(&self) -> Duration {
+                Store::default_timeout(self)
             }
 
             fn set_timeout(&mut self, timeout: Duration) {

@@ -7,10 +7,12 @@ use std::process::Command;
 use std::time::Duration;
 use std::{env, fs};
 
+use futures_util::future::join_all;
 use idem::store::protocol::ClaimReply;
 use idem::store::{Store, StoreError, StoreErrorKind};
-use idem::{Engine, ErrorKind, OnOutage, Policy};
-use tokio::time::timeout;
+use idem::testing::FaultyStore;
+use idem::{CachedStore, Engine, EngineBuilder, ErrorKind, Fallback, MemoryStore, OnOutage, Policy};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::support::{Db, LIMIT, assert_names, claim, replays, rerun, ship};
 
@@ -109,7 +111,7 @@ async fn no_reply_is_sent_before_the_commit_is_on_disk() {
         biased;
         reply = &mut claimed => panic!("{reply:?}"),
         reply = &mut read => panic!("{reply:?}"),
-        () = tokio::time::sleep(Duration::from_millis(300)) => faults.end("stalled"),
+        () = sleep(Duration::from_millis(300)) => faults.end("stalled"),
     }
     assert!(matches!(claimed.await, Ok(ClaimReply::Acquired(_))));
     assert!(read.await.unwrap().record.is_some());
@@ -141,4 +143,45 @@ async fn slow_commits_cause_one_warning() {
         store.claim(&claim(key)).await.unwrap();
     }
     assert_eq!(fs::read_to_string(log.path()).unwrap().matches("raise `store_timeout`").count(), 1);
+}
+
+/// Returns builders whose calls reach a new file directly, through each wrapper, and as a fallback's store.
+fn builders(dbs: &[Db; 4]) -> [EngineBuilder; 4] {
+    [
+        Engine::builder(dbs[0].store()),
+        Engine::builder(CachedStore::new(dbs[1].store(), 1 << 20, LIMIT)),
+        Engine::builder(FaultyStore::new(dbs[2].store())),
+        Engine::builder(MemoryStore::new()).fallback(Fallback::new().store(dbs[3].store()).overlap()),
+    ]
+}
+
+#[tokio::test]
+async fn by_default_a_job_outlasts_a_flush_of_two_seconds() {
+    let Some(faults) = Faults::preloaded("by_default_a_job_outlasts_a_flush_of_two_seconds") else { return };
+    let dbs = [(); 4].map(|()| Db::new());
+    let engines = builders(&dbs).map(|builder| builder.policy(Policy::new().at_most_once()).build().unwrap());
+    faults.begin("stalled");
+    let flush = async {
+        sleep(Duration::from_secs(2)).await;
+        faults.end("stalled");
+    };
+    let (outcomes, ()) = tokio::join!(join_all(engines.iter().map(|engine| ship(engine, "order"))), flush);
+    let have_run: Vec<_> = outcomes.iter().map(|outcome| outcome.as_ref().is_ok_and(|it| !it.is_replayed())).collect();
+    assert_eq!(have_run, [true; 4], "{outcomes:?}");
+}
+
+/// The clock is paused, so it skips to each timeout while the store's thread waits for the disk.
+#[tokio::test(start_paused = true)]
+async fn a_store_timeout_replaces_the_default_of_ten_seconds() {
+    let Some(faults) = Faults::preloaded("a_store_timeout_replaces_the_default_of_ten_seconds") else { return };
+    for (explicit, expected) in [(None, 10), (Some(Duration::from_secs(1)), 1)] {
+        let db = Db::new();
+        let builder = explicit.into_iter().fold(Engine::builder(db.store()), EngineBuilder::store_timeout);
+        let engine = builder.build().unwrap();
+        faults.begin("stalled");
+        let began = Instant::now();
+        let error = ship(&engine, "order").await.unwrap_err();
+        assert_eq!((error.kind(), began.elapsed().as_secs()), (ErrorKind::Store(StoreErrorKind::Ambiguous), expected));
+        faults.end("stalled");
+    }
 }

@@ -1,5 +1,7 @@
 //! The fault of a SQLite file. A full disk and a wrong clock need a process of their own, so idem-sqlite tests those.
 
+use std::time::Duration;
+
 use idem::{Engine, SqliteStore};
 use rusqlite::Connection;
 use tempfile::TempDir;
@@ -40,6 +42,8 @@ impl Faulty for File {
 
 impl Store for File {
     fn engine(&self) -> Engine {
-        Engine::new(SqliteStore::open(self.other_program.path().unwrap()).unwrap())
+        let store = SqliteStore::open(self.other_program.path().unwrap()).unwrap();
+        // With the default, calls would outlast the usual fault instead of failing.
+        Engine::builder(store).store_timeout(Duration::from_secs(1)).build().unwrap()
     }
 }
