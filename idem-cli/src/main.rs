@@ -25,6 +25,7 @@ mod text;
 
 use std::process::ExitCode;
 
+use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory as _, Parser, Subcommand};
 
 use crate::backend::Connection;
@@ -94,7 +95,7 @@ enum Command {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
-    let cli = Cli::try_parse().unwrap_or_else(|error| exit_with_usage(&error));
+    let cli = Cli::try_parse().unwrap_or_else(|error| exit_with_usage(error));
     let mut out = Output::new(cli.json);
     let result = Box::pin(run(cli, &mut out)).await;
     match result.and(out.flush()) {
@@ -125,11 +126,23 @@ async fn run(Cli { command, connection, json }: Cli, out: &mut Output) -> Result
 }
 
 /// clap quotes the offending argument, which may be a misplaced URL or a pasted control character.
-fn exit_with_usage(error: &clap::Error) -> ! {
+fn exit_with_usage(mut error: clap::Error) -> ! {
     if !error.use_stderr() {
         error.exit();
     }
-    let message = text::hide_urls(error.to_string(), std::env::args_os());
+    let hide_urls = |text: &str| text::hide_urls(text.to_owned(), std::env::args_os());
+    // Once the message is rendered, a line break in the argument looks like one of clap's own.
+    for kind in [ContextKind::InvalidArg, ContextKind::InvalidSubcommand, ContextKind::InvalidValue] {
+        if let Some(ContextValue::String(argument)) = error.get(kind)
+            && argument.contains('\n')
+        {
+            let escaped = text::escape(&hide_urls(argument));
+            error.insert(kind, ContextValue::String(escaped));
+            // The tips quote the argument too.
+            error.insert(ContextKind::Suggested, ContextValue::None);
+        }
+    }
+    let message = hide_urls(&error.to_string());
     output::note(text::escape_lines(message.trim_end()));
     std::process::exit(Exit::Usage as i32)
 }

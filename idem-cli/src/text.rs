@@ -3,14 +3,11 @@
 use std::ffi::OsString;
 use std::time::Duration;
 
-/// Returns whether `c` could control a terminal, reorder text or be invisible.
-fn is_unprintable(c: char) -> bool {
-    c.is_control() || (!c.is_ascii() && c.escape_debug().len() > 1)
-}
+use idem::__private::{Escaped, is_unprintable};
 
 /// Writes unprintable characters as `\u{1b}`.
 pub(crate) fn escape(text: &str) -> String {
-    replace_unprintable(text, |c| c.escape_unicode().to_string())
+    Escaped(text).to_string()
 }
 
 /// Like [`escape`], but keeps line breaks.
@@ -20,17 +17,16 @@ pub(crate) fn escape_lines(text: &str) -> String {
 
 /// Returns equivalent JSON on one line, without unprintable characters.
 pub(crate) fn escape_json(json: &str) -> String {
-    replace_unprintable(json, |c| match c {
-        // In valid JSON, these only occur between tokens.
-        '\n' | '\r' | '\t' => String::new(),
-        _ => c.encode_utf16(&mut [0; 2]).iter().fold(String::new(), |text, unit| format!("{text}\\u{unit:04x}")),
-    })
-}
-
-fn replace_unprintable(text: &str, replacement: impl Fn(char) -> String) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for c in text.chars() {
-        if is_unprintable(c) { escaped.push_str(&replacement(c)) } else { escaped.push(c) }
+    let mut escaped = String::with_capacity(json.len());
+    for c in json.chars() {
+        match c {
+            // In valid JSON, these only occur between tokens.
+            '\n' | '\r' | '\t' => {}
+            _ if is_unprintable(c) => {
+                escaped.extend(c.encode_utf16(&mut [0; 2]).iter().map(|unit| format!("\\u{unit:04x}")));
+            }
+            _ => escaped.push(c),
+        }
     }
     escaped
 }

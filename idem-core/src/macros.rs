@@ -22,6 +22,7 @@ pub use crate::returns::{Returns, returns, returns_mapped};
 pub use crate::site::Site;
 pub use crate::store::source::{pooled, shared};
 pub use crate::telemetry::throttle::Throttle;
+pub use crate::untrusted::text::{Escaped, is_unprintable};
 pub use crate::untrusted::{check_json, json_value};
 
 impl Site {

@@ -1,8 +1,10 @@
-//! Parses JSON that a client can influence.
+//! Parses JSON that a client can influence. `text.rs` shows such text in logs and errors.
 //!
 //! With the feature `raw_value`, which axum and sqlx enable, `serde_json::Value` treats an object whose first key is
 //! [`RAW_VALUE_KEY`] as a wrapper, and parses its string as another document. Each document has a new depth limit, so a
 //! chain of them overflows the stack.
+
+pub(crate) mod text;
 
 use serde::Deserialize as _;
 use serde::de::Error as _;

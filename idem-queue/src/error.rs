@@ -2,6 +2,8 @@
 
 use std::error::Error as StdError;
 
+use idem_core::macros::Escaped;
+
 /// An error from a consumer, a publisher or the outbox relay. Messages that were not settled stay in the broker.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -10,7 +12,8 @@ pub enum QueueError {
     #[error("invalid queue configuration: {0}")]
     Config(&'static str),
     /// The broker or database client failed. Reconnect and run again.
-    #[error("queue request failed: {0}")]
+    // A broker's error can quote a destination or a header.
+    #[error("queue request failed: {}", Escaped(&.0.to_string()))]
     Client(#[source] Box<dyn StdError + Send + Sync>),
     /// No message can succeed, because there is no engine or an operation is misconfigured.
     #[error("the consumer stopped: {0}")]

@@ -20,3 +20,4 @@ mod shutdown;
 mod small_store;
 mod switching;
 mod tutorial;
+mod untrusted_text;

@@ -98,3 +98,24 @@ async fn a_closed_pipe_does_not_change_the_exit_code() {
         assert_eq!((output.status.code(), output.stderr.is_empty()), (Some(code), code == 0), "{command}");
     }
 }
+
+#[tokio::test]
+async fn a_line_break_in_a_name_or_an_argument_forges_no_line() {
+    let (_server, engine, shell) = redis();
+    leave_unknown(&engine, "pay\nforged", "a\nforged").await;
+    shell.write("file", r#"{"id":"a%0Aforged::a","status":"absent","completed":1}"#);
+    let absent = "--expect absent --retention 1d --yes";
+    for (code, arguments) in [
+        (0, "stats"),
+        (0, "show --operation 'pay\nforged' --key 'a\nforged' --downstream 'b\nforged'"),
+        (3, &format!("resolve --from file {absent}")),
+        (2, "show 'a\nforged'"),
+        (2, "ls --status 'a\nforged'"),
+        (2, "show '--a\nforged'"),
+        (2, "'a\nforged'"),
+    ] {
+        let printed = shell.exits(code, &format!("idem {arguments}"));
+        assert!(printed.contains(r"\u{a}forged") && !printed.contains("\nforged"), "{printed}");
+    }
+    assert!(!shell.exits(2, "idem show 'redis://ops:hunter2@host\n/0'").contains("hunter2"));
+}
