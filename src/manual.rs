@@ -37,7 +37,7 @@ page!(webhooks, "webhooks.md");
 page!(scheduled_jobs, "scheduled-jobs.md");
 page!(http, "http.md", features: ["axum"]);
 page!(postgres, "postgres.md", features: ["postgres"]);
-page!(sqlite, "sqlite.md", features: ["sqlite"]);
+page!(sqlite, "sqlite.md", features: ["sqlite-bundled"]);
 page!(queues, "queues.md", features: ["outbox", "redis-streams"]);
 page!(testing, "testing.md", features: ["axum", "postgres", "testing"]);
 page!(production, "production.md");

@@ -75,6 +75,8 @@ impl SqliteStore {
     /// Fails if the file cannot be created or read, is not an idem store, or has a newer format. An existing file is
     /// then left as it is, except that SQLite rolls back a commit that a crash has interrupted. `path` must not be a URL
     /// or `:memory:`, and its directory must exist.
+    ///
+    /// With the feature `sqlite-system`, this also fails if the library is older than SQLite 3.16.2.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, SqliteError> {
         Self::start(path.as_ref(), true)
     }

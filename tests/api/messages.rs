@@ -213,7 +213,7 @@ async fn calls_that_a_shutdown_refuses_are_reported_once_a_minute() {
 }
 
 /// Makes two calls that fail with `Config`, and returns the one warning that they log.
-#[cfg(any(feature = "postgres", all(feature = "sqlite", unix)))]
+#[cfg(any(feature = "postgres", all(feature = "sqlite-bundled", unix)))]
 async fn config_warning(engine: &Engine, operation: &'static str) -> String {
     let (log, _logging) = Log::start();
     for _ in 0..2 {
@@ -261,7 +261,7 @@ async fn a_missing_schema_or_grant_on_postgres_logs_its_remedy() {
     engine.operation("pay").key("a").run(async |_| Ok::<_, Error>(())).await.unwrap();
 }
 
-#[cfg(all(feature = "sqlite", unix))]
+#[cfg(all(feature = "sqlite-bundled", unix))]
 #[tokio::test]
 async fn a_deleted_sqlite_file_logs_its_remedy() {
     let dir = tempfile::TempDir::new().unwrap();

@@ -10,7 +10,7 @@ use crate::setup;
 pub(crate) const PORTABLE: &str = "idem-rs/cache,idem-rs/compression,idem-rs/messagepack,idem-rs/opentelemetry,\
     idem-rs/conformance,idem-rs/postgres,idem-rs/deadpool-postgres,idem-rs/tls-rustls,idem-rs/redis-credentials,\
     idem-rs/testing,idem-rs/outbox,idem-rs/redis-streams,idem-rs/chrono,idem-rs/jiff,idem-rs/time,idem-rs/ulid,\
-    idem-rs/uuid,idem-rs/axum,idem-rs/tonic,idem-rs/actix-web,idem-rs/sqlite";
+    idem-rs/uuid,idem-rs/axum,idem-rs/tonic,idem-rs/actix-web,idem-rs/sqlite-bundled";
 
 /// Runs the suite of callers on the stores of those features too.
 const CALLERS: &str = "callers/all-stores";

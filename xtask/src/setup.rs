@@ -159,7 +159,12 @@ fn ask_for_sudo() -> Option<bool> {
 
 /// Whether there is an OpenSSL to build with.
 pub(crate) fn has_openssl() -> bool {
-    Command::new("pkg-config").args(["--exists", "openssl"]).status().is_ok_and(|found| found.success())
+    has_library("openssl")
+}
+
+/// Whether `pkg-config` finds the system's library `name`.
+pub(crate) fn has_library(name: &str) -> bool {
+    Command::new("pkg-config").args(["--exists", name]).status().is_ok_and(|found| found.success())
 }
 
 /// Whether the variable names something, as opposed to being unset or empty.

@@ -62,7 +62,7 @@ pub(crate) enum Step {
     Workflow,
     /// README's program, metrics and test, with the newest dependencies and a git dependency on the current commit
     Install,
-    /// The feature `sqlite` resolves beside other SQLite drivers, and runs on the oldest and the newest rusqlite
+    /// The SQLite features resolve beside other drivers, and run on the oldest and the newest rusqlite
     Sqlite,
     /// Every published package builds from its archive
     Archives,

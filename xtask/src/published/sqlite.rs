@@ -1,4 +1,4 @@
-//! Adds the feature `sqlite` to applications that already have a SQLite driver.
+//! Adds the features `sqlite-bundled` and `sqlite-system` to applications that already have a SQLite driver.
 //!
 //! A program can link only one version of libsqlite3-sys, so idem has to accept whichever the application's driver needs.
 
@@ -7,6 +7,7 @@ use super::{Application, failed, idem, repository};
 use crate::cargo::{self, Outcome};
 use crate::error::Error;
 use crate::readme::write_package;
+use crate::setup;
 
 /// The ends of idem's range. The second fails once rusqlite has a version above it. `extra_check`, which `bundled-full`
 /// can enable, makes rusqlite reject statements that it otherwise accepts.
@@ -40,18 +41,42 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 "#;
+
+/// The program's own function takes precedence over that of the shared library.
+const OUTDATED_PROGRAM: &str = r#"
+#[unsafe(no_mangle)]
+extern "C" fn sqlite3_libversion_number() -> i32 {
+    3_016_001
+}
+
+fn main() {
+    let error = idem::SqliteStore::open("outdated.db").unwrap_err().to_string();
+    assert!(error.contains("idem needs SQLite 3.16.2"), "{error}");
+    assert!(!std::path::Path::new("outdated.db").exists());
+}
+"#;
+
 const TOKIO: &str = r#"tokio = { version = "1", features = ["macros", "rt"] }"#;
 
 pub(crate) fn check() -> Result<Outcome, Error> {
     let source = format!("git = {:?}", repository()?);
-    let with_feature = idem(&source, ["sqlite"].into_iter());
-    add(TOO_OLD, &idem(&source, ["default"].into_iter()))?;
+    let [bundled, system] = ["sqlite-bundled", "sqlite-system"].map(|feature| idem(&source, [feature].into_iter()));
+    add(TOO_OLD, &idem(&source, ["default"].into_iter()), PROGRAM)?;
     for driver in OTHERS {
-        add(driver, &with_feature)?;
+        add(driver, &bundled, PROGRAM)?;
     }
-    for driver in ENDS {
-        let application = add(driver, &with_feature)?;
-        let ran = cargo::check(&mut application.cargo(&["run", "--quiet", "--locked"]))?;
+    if !is_bundled(&add(ENDS[0], &bundled, PROGRAM)?)? || is_bundled(&add(ENDS[0], &system, PROGRAM)?)? {
+        return Err(failed("`sqlite-bundled` must select the bundled SQLite, and `sqlite-system` must not"));
+    }
+    let mut runs = ENDS.map(|driver| (driver, &bundled, PROGRAM)).to_vec();
+    if setup::has_library("sqlite3") {
+        runs.extend(ENDS.map(|driver| (driver, &system, PROGRAM)));
+        runs.push((ENDS[0], &system, OUTDATED_PROGRAM));
+    } else {
+        eprintln!("\nxtask: SKIPPED running with the feature sqlite-system: there is no SQLite to link with");
+    }
+    for (driver, idem, program) in runs {
+        let ran = cargo::check(&mut add(driver, idem, program)?.cargo(&["run", "--quiet", "--locked"]))?;
         if ran != Outcome::Passed {
             return Ok(ran);
         }
@@ -59,14 +84,24 @@ pub(crate) fn check() -> Result<Outcome, Error> {
     Ok(Outcome::Passed)
 }
 
+/// Returns whether the application compiles SQLite, which changes the defaults of its own database.
+fn is_bundled(application: &Application) -> Result<bool, Error> {
+    let mut tree = application.cargo(&["tree", "--package", "libsqlite3-sys", "--depth", "0", "--format", "{f}"]);
+    let output = tree.output().map_err(failed)?;
+    if !output.status.success() {
+        return Err(failed(String::from_utf8_lossy(&output.stderr)));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).trim().split(',').any(|feature| feature == "bundled"))
+}
+
 /// Adds `idem` to an application that has `driver`, both without a lock file and with one, whose versions must stay.
-fn add(driver: &str, idem: &str) -> Result<Application, Error> {
+fn add(driver: &str, idem: &str, program: &str) -> Result<Application, Error> {
     eprintln!("\nxtask: sqlite: adding idem beside {driver}");
     let application = Application::new("sqlite", "")?;
     let write = |idem: &str| {
         let manifest =
             format!("[package]\nname = \"service\"\nedition = \"2024\"\n[dependencies]\n{TOKIO}\n{driver}\n{idem}");
-        write_package(&application.member("service"), &manifest, PROGRAM).map_err(failed)
+        write_package(&application.member("service"), &manifest, program).map_err(failed)
     };
     write(idem)?;
     application.resolve(&[])?;
