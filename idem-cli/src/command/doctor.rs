@@ -19,8 +19,8 @@ use crate::{durability, prefix};
 /// set one.
 ///
 /// On Postgres, it also fails while commits wait for a synchronous standby that is not connected, although the readiness
-/// check passes then. It names the schema that it checked, and reports records that expired more than a day ago, which
-/// `idem_sweep` should have deleted. These two notes go to standard error, and do not affect the exit code.
+/// check passes then. It names the schema that it checked, and reports records that expired more than a day ago but
+/// have not been deleted. These two notes go to standard error, and do not affect the exit code.
 #[derive(clap::Args)]
 #[command(after_help = "Example:\n  idem doctor --require full_memory,server_crash")]
 pub(crate) struct Args {
