@@ -70,8 +70,8 @@ pub(crate) fn check() -> Result<Outcome, Error> {
     }
     let mut runs = ENDS.map(|driver| (driver, &bundled, PROGRAM)).to_vec();
     if setup::has_library("sqlite3") {
-        runs.extend(ENDS.map(|driver| (driver, &system, PROGRAM)));
-        runs.push((ENDS[0], &system, OUTDATED_PROGRAM));
+        // The newest rusqlite needs a later library than many systems have.
+        runs.extend([PROGRAM, OUTDATED_PROGRAM].map(|program| (ENDS[0], &system, program)));
     } else {
         eprintln!("\nxtask: SKIPPED running with the feature sqlite-system: there is no SQLite to link with");
     }
