@@ -38,3 +38,19 @@ impl Age {
         self.measured_at = Instant::now();
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_search_resumes_until_it_finds_nothing_or_the_interval_has_passed() {
+        let mut age = Age::new();
+        age.record(Some(7), Some(1.0));
+        assert_eq!(age.first_id(), 7);
+        age.restarted_at -= RESTART_INTERVAL;
+        assert_eq!([age.first_id(), age.first_id()], [i64::MIN, 7]);
+        age.record(None, None);
+        assert_eq!(age.first_id(), i64::MIN);
+    }
+}

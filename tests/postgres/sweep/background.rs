@@ -106,3 +106,11 @@ async fn a_sweep_that_fails_harms_no_call_and_is_not_repeated_soon() {
     ship_in(&engine, &mut tx, "last").await.unwrap();
     until_left(&db, 0).await;
 }
+
+#[tokio::test]
+async fn a_call_with_tx_on_a_pool_prompts_a_sweep() {
+    let Some(db) = start(10).await else { return };
+    let call = engine(&db.pool).operation("orders.ship").key("order");
+    call.run_on(&db.pool, async |_, _| Ok::<_, idem::Error>(())).await.unwrap();
+    until_left(&db, 0).await;
+}
