@@ -44,7 +44,6 @@ async fn a_consumer_that_cannot_check_its_dead_letter_topic_runs() {
 }
 
 #[tokio::test]
-#[ignore = "slow"]
 async fn a_dead_letter_topic_that_is_created_late_is_checked_too() {
     let log = Log::capture();
     let broker = Apache::without_topics(EAGER);
@@ -52,8 +51,11 @@ async fn a_dead_letter_topic_that_is_created_late_is_checked_too() {
     let source = started(broker.member()).await;
     log.shows(&broker, "cannot use the dead-letter topic").await;
     SERVER.create_topic(&broker.dead_topic(), 1, &[("cleanup.policy", "compact")]).unwrap();
-    let error = failure(&source).await.to_string();
-    assert!(error.contains("is compacted"), "{error}");
+    broker.publish(&ordered(["a"])).await;
+    let refusal = source.dead_letter(&next(&source).await, &Reason::unparsable("")).await.unwrap_err();
+    for error in [refusal, failure(&source).await] {
+        assert!(error.to_string().contains("is compacted"), "{error}");
+    }
 }
 
 #[tokio::test]
