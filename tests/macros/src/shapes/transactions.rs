@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use idem::store::protocol::{self, Claim, ClaimReply, Complete, CompleteReply, Stored};
 use idem::store::record::Record;
-use idem::store::{StoreError, Transaction};
+use idem::store::{Pool, StoreError, Transaction};
 use idem::{Error, idempotent};
 
 use super::{ran, runs_once};
@@ -104,4 +104,71 @@ async fn foreign_error(tx: &mut Tx<'_>, order: u64) -> std::io::Result<u64> {
 fn a_function_in_a_transaction_converts_errors() {
     let mut tx = Tx::default();
     runs_once(7, async || foreign_error(&mut tx, 7).await);
+}
+
+/// A mock pool, whose transactions are all empty.
+#[derive(Clone)]
+struct Db;
+
+impl Pool<Payments> for Db {
+    type Connection = Vec<&'static str>;
+    type Transaction = Tx<'static>;
+
+    fn own_transaction(&self) -> Tx<'static> {
+        Tx::default()
+    }
+}
+
+impl<'a> AsMut<Vec<&'a str>> for Tx<'a> {
+    fn as_mut(&mut self) -> &mut Vec<&'a str> {
+        &mut self.rows
+    }
+}
+
+#[idempotent(name = "on_a_pool", key = order, tx = db)]
+async fn on_a_pool(db: &Db, order: u64) -> Result<usize, Error> {
+    db.push("row");
+    Ok(db.len())
+}
+
+#[idempotent(name = "on_an_owned_pool", key = order, tx = db, detach)]
+async fn on_an_owned_pool(db: Db, order: u64) -> Result<usize, Error> {
+    db.push("row");
+    Ok(db.len())
+}
+
+#[derive(Clone)]
+struct Ledger {
+    db: Db,
+}
+
+#[async_trait]
+trait Bookings {
+    async fn book(&self, order: u64) -> Result<usize, Error>;
+    async fn book_detached(&self, order: u64) -> Result<usize, Error>;
+}
+
+#[async_trait]
+impl Bookings for Ledger {
+    #[idempotent(name = "ledger.book", key = order, tx = self.db)]
+    async fn book(&self, order: u64) -> Result<usize, Error> {
+        db.push("row");
+        Ok(db.len())
+    }
+
+    #[idempotent(name = "ledger.book_detached", key = order, tx = self.db, detach)]
+    async fn book_detached(&self, order: u64) -> Result<usize, Error> {
+        db.push("row");
+        Ok(db.len())
+    }
+}
+
+#[tokio::test]
+async fn a_body_gets_the_connection_of_a_pool() {
+    let ledger = Ledger { db: Db };
+    let calls = async {
+        [on_a_pool(&Db, 1).await, on_an_owned_pool(Db, 1).await, ledger.book(1).await, ledger.book_detached(1).await]
+    };
+    let engine = idem::Engine::transactions_only().build().expect("valid settings");
+    assert_eq!(idem::with_engine(engine, calls).await, [Ok(1), Ok(1), Ok(1), Ok(1)]);
 }
