@@ -223,6 +223,8 @@ async fn a_conflict_blocks_the_routes_key_unless_it_comes_before_the_charge() {
 
     use tower::ServiceExt as _;
 
+    type Convert = fn(idem::Error) -> PayError;
+
     #[idempotent(name = "mail.receipt", key = order)]
     async fn mail_receipt(order: u32) -> Result<(), idem::Error> {
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -231,7 +233,7 @@ async fn a_conflict_blocks_the_routes_key_unless_it_comes_before_the_charge() {
 
     idem::test_engine!();
     // How the handler converts the conflict, whether that comes after the charge, and the statuses of both requests.
-    let cases: [(fn(idem::Error) -> PayError, bool, [u16; 2]); 3] = [
+    let cases: [(Convert, bool, [u16; 2]); 3] = [
         (PayError::from, true, [409, 409]),
         (|_| PayError::AfterCharge, true, [500, 409]),
         (PayError::BeforeCharge, false, [409, 200]),
