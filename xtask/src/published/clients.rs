@@ -24,6 +24,8 @@ struct Suite {
     clients: &'static [&'static str],
     /// The clients' own dependencies that are downgraded with them.
     internals: &'static [(&'static str, &'static str)],
+    /// The arguments of each `cargo build` of a program that the tests start.
+    builds: &'static [&'static str],
     /// The arguments of each `cargo test`.
     runs: &'static [&'static str],
 }
@@ -36,6 +38,7 @@ const SUITES: [Suite; 3] = [
         companions: &[],
         clients: &["sqlx@0.8", "lapin@4"],
         internals: &[],
+        builds: &[],
         runs: &["--package idem-queue --features lapin,outbox,redis-streams --test queue -- outbox:: \
                  a_delivery_that_fails_after_its_connection_was_lost_is_not_copied"],
     },
@@ -45,6 +48,7 @@ const SUITES: [Suite; 3] = [
         companions: &[("tonic-health", "0.14.0"), ("tonic-prost", "0.14.0"), ("tonic-web", "0.14.0")],
         clients: &["actix-web@4", "axum@0.8", "tonic@0.14"],
         internals: &[("actix-http", "3.12.0")],
+        builds: &["--package idem-http --all-features --example actix_service"],
         runs: &["--package idem-http --all-features --test http"],
     },
     Suite {
@@ -57,6 +61,7 @@ const SUITES: [Suite; 3] = [
         companions: &[],
         clients: &["sqlx@0.8", "sqlx@0.9", "tokio-postgres@0.7"],
         internals: &[],
+        builds: &[],
         runs: &[
             "--package idem-rs --features conformance,postgres,tokio-postgres --test postgres",
             // The outbox's tests also use sqlx 0.8, which is now older than it allows.
@@ -74,12 +79,17 @@ pub(crate) fn check() -> Result<Outcome, Error> {
         ("IDEM_PGBOUNCER", setup::pgbouncer()?),
         ("IDEM_RABBITMQ", conda::prefix(brokers::RABBITMQ)?),
     ];
+    let in_tree = |subcommand, arguments: &str| {
+        let mut command = cargo(&[subcommand]);
+        command.args(arguments.split(' ')).current_dir(&tree).envs(programs.clone());
+        command.env("CARGO_TARGET_DIR", target()).env("RUSTFLAGS", "--cfg old_clients");
+        command
+    };
     for suite in SUITES {
         suite.downgrade(&tree)?;
+        suite.builds.iter().try_for_each(|arguments| prepare(&mut in_tree("build", arguments)))?;
         for arguments in suite.runs {
-            let mut test = cargo(&["test"]);
-            test.args(arguments.split(' ')).current_dir(&tree).envs(programs.clone());
-            test.env("CARGO_TARGET_DIR", target()).env("RUSTFLAGS", "--cfg old_clients");
+            let mut test = in_tree("test", arguments);
             let outcome = check_some(test.env("RUST_TEST_THREADS", threads::for_tests().to_string()))?;
             if outcome != Outcome::Passed {
                 return Ok(outcome);
