@@ -148,6 +148,18 @@ async fn existing_records_are_served_and_continued() {
 }
 
 #[tokio::test]
+async fn a_record_without_an_attempt_counts_as_a_new_key() {
+    let server = evicting_server();
+    let before = patient(allowing(&server));
+    payment(&before, "k").run(async |_| Err::<(), Option<Error>>(None)).await.unwrap_err();
+    let identity = Identity::new("topology", None, &Key::of("k").unwrap());
+    let Ok(InspectReply::Known(known)) = before.inspect(&identity).await else { panic!("no record") };
+    before.resolve(&identity, known.fence).rejected().await.unwrap();
+    assert!(has_record(&server, "k"));
+    assert_refused(pay(&patient(store(&server)), "k").await);
+}
+
+#[tokio::test]
 async fn one_command_both_finds_and_claims_a_record() {
     let server = evicting_server();
     let engine = patient(store(&server));

@@ -12,7 +12,7 @@ async fn a_route_responds_with_503_until_the_server_is_repaired() {
     use idem::http::IdempotencyLayer;
     use tower::ServiceExt as _;
 
-    // An outer layer claims the key first, and leaves the record of a withdrawn claim.
+    // An outer layer without `at_most_once` claims the key first.
     for has_outer_layer in [false, true] {
         let server = super::evicting_server();
         let layer = IdempotencyLayer::shared(&crate::servers::patient(super::store(&server))).name("shop");
