@@ -16,6 +16,7 @@ use crate::recording::{Recorded, Unstored};
 use crate::relay::Relay;
 use crate::replay::replay;
 use crate::response::KeptResponse;
+use crate::webhook;
 
 /// What the layer needs to know about a request in order to respond.
 pub(crate) struct Client<'a> {
@@ -51,6 +52,7 @@ impl<'a> Client<'a> {
     pub(crate) fn refuse(&self, refusal: Refusal) -> Response<Body> {
         match refusal {
             Refusal::Problem(problem) => self.problem(&problem),
+            Refusal::Response(response) if self.is_webhook => webhook::ask_for_redelivery(*response),
             Refusal::Response(response) => *response,
         }
     }

@@ -25,7 +25,8 @@ pub(crate) fn policy(engine: &Engine) -> Policy {
 #[derive(Clone)]
 pub(crate) struct Rewritten;
 
-/// Turns a handler's retryable problem into a 503, unless the handler has given it another status.
+/// Turns a retryable problem that the service's own code has returned into a 503, unless that code has given it another
+/// status.
 pub(crate) fn ask_for_redelivery(response: Response<Body>) -> Response<Body> {
     let original = response.extensions().get().filter(|FromProblem(problem)| problem.status() == response.status());
     let Some(problem) = original.and_then(|FromProblem(problem)| problem.for_webhook()) else { return response };

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use axum::Router;
+use axum::response::IntoResponse as _;
 use axum::routing::post;
 use http::request::Builder;
 use http::{HeaderName, Request};
 use idem::admin::{Expected, InspectReply, Status};
-use idem::http::{IdempotencyLayer, Problem, webhook_key};
+use idem::http::{Admission, IdempotencyLayer, Problem, webhook_key};
 use idem::{Engine, ErrorKind, Fallback, MemoryStore, OnCrash, OnOutage, Policy, RedisStore};
 use tokio::time::sleep;
 use tower_http::compression::CompressionLayer;
@@ -236,4 +237,12 @@ async fn a_compressed_problem_of_the_handler_is_replaced_with_its_headers() {
     let answer = call(&app, delivery("/").header("accept-encoding", "gzip"), "").await;
     answer.assert_problem(503, "conflict");
     assert_eq!((answer.header("content-encoding"), answer.header("retry-after")), (None, Some("7")));
+}
+
+#[tokio::test]
+async fn a_retryable_problem_that_admit_returns_gets_503_too() {
+    for (kind, status) in [(ErrorKind::InFlight, 503), (ErrorKind::Mismatch, 422)] {
+        let layer = shared().webhook().admit(move |_, _| Admission::refuse(Problem::from(kind).into_response()));
+        assert_eq!(call(&counter().layer(layer), delivery("/"), "").await.status, status);
+    }
 }
