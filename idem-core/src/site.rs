@@ -93,6 +93,11 @@ impl Site {
         policy
     }
 
+    /// Returns whether the function has the default name, which changes if it is moved.
+    pub(crate) const fn is_unnamed(&self) -> bool {
+        self.path.is_some()
+    }
+
     /// Returns whether the default name leaves out part of the function's path, so that another function may have it
     /// too.
     pub(crate) fn has_ambiguous_name(&self) -> bool {

@@ -21,6 +21,7 @@ mod guards;
 mod judged_errors;
 mod map_err;
 mod patterns;
+mod policies;
 mod recover;
 mod renamed_facade;
 mod shared_receiver;
