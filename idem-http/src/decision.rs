@@ -39,7 +39,7 @@ pub(crate) fn decide(config: &Config, parts: &Parts) -> Decision {
         Some(Ok(key)) if config.is_webhook => Some(Ok(webhook::delivery_key(key, config.uri(parts)))),
         None if !is_protected_method || outer.is_some() => {
             if let Some(outer) = outer {
-                outer.pass_through(config);
+                outer.pass_through(config, parts);
             }
             return Decision::Untouched;
         }

@@ -14,7 +14,8 @@ const MAX_KEY_LEN: usize = 255;
 /// The idempotency key that a client has sent, if any. It comes from [`parse_key`] or axum's `KeyHeader`.
 ///
 /// Two clients can send the same key, so a call that has nothing else in its key needs a scope. Without one, it fails
-/// with [`Config`](idem_core::ErrorKind::Config) before it runs. A key such as `(tenant, key)` needs no scope.
+/// with [`Config`](idem_core::ErrorKind::Config) before it runs. A key such as `(tenant, key)` needs no scope, so its
+/// other part must identify the client.
 ///
 /// ```
 /// use idem::{Error, http::ClientKey, idempotent};
@@ -64,9 +65,11 @@ impl<'de> Deserialize<'de> for ClientKey {
     }
 }
 
+/// Shows the key like an `Option<String>`. If it hid the text, a key that a program builds with `{:?}` would be the same
+/// for all requests.
 impl fmt::Debug for ClientKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("ClientKey(..)")
+        self.0.fmt(f)
     }
 }
 

@@ -17,8 +17,8 @@ use idem_core::{Attempt, ErrorKind, Key};
 use tokio::task;
 
 use self::compat::Twin;
-use crate::config::Config;
-use crate::prepare::Prepared;
+use crate::config::{Config, Scope};
+use crate::prepare::{self, Prepared};
 use crate::problem::Problem;
 use crate::recording::{Recorded, Unstored};
 use crate::target::Address;
@@ -94,9 +94,24 @@ impl Protection {
 
     /// Notes that the request has passed through `inner` without a key. This layer must not store a response that
     /// `inner` would discard, or would store for fewer clients or with fewer headers.
-    pub(crate) fn pass_through(&self, inner: &Config) {
-        let is_stricter = !inner.scopes_like(&self.config) || !inner.omits_like(&self.config);
+    pub(crate) fn pass_through(&self, inner: &Config, parts: &Parts) {
+        let is_stricter = !self.has_scope_of(inner, parts) || !inner.omits_like(&self.config);
         self.is_secret.fetch_or(inner.discards_response() || is_stricter, Relaxed);
+    }
+
+    /// Returns whether `inner` would give the request no narrower scope than this layer has.
+    fn has_scope_of(&self, inner: &Config, parts: &Parts) -> bool {
+        // Middleware between the layers can make the same function return a different scope.
+        inner.scopes_like(&self.config)
+            && match inner.scope.as_deref() {
+                None => true,
+                Some((Scope::Sync(apply), _)) => {
+                    let scoped = apply(parts, prepare::operation(inner));
+                    scoped.scope_key().map(Key::as_str) == self.scopes().last().map(String::as_str)
+                }
+                // Such a function can reject a request, so it runs only for those that its layer protects.
+                Some((Scope::Async(_), _)) => false,
+            }
     }
 
     /// Whether the response must stay out of the record.

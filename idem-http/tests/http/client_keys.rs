@@ -130,7 +130,7 @@ fn the_stored_key_and_the_fingerprint_are_those_of_an_option() {
         assert_eq!(Fingerprint::of(&key), Fingerprint::of(&text));
         assert_eq!(Fingerprint::of(&json_object(&key)), Fingerprint::of(&json_object(&text)));
         assert_eq!(serde_json::from_value::<ClientKey>(serde_json::json!(key)).unwrap(), key);
-        assert_eq!((key.is_missing(), format!("{key:?}").as_str()), (text.is_none(), "ClientKey(..)"));
+        assert_eq!((key.is_missing(), format!("{key:?}")), (text.is_none(), format!("{text:?}")));
     }
 }
 

@@ -159,3 +159,20 @@ async fn no_user_gets_the_response_of_another_if_the_layer_that_separates_them_f
         send("bob").await.assert_problem(409, "result_not_kept");
     }
 }
+
+#[tokio::test]
+async fn a_clone_without_a_key_keeps_users_apart_if_middleware_has_narrowed_its_scope() {
+    let narrow = |mut request: Request<axum::body::Body>| async {
+        let user = request.headers()["user"].clone();
+        request.headers_mut().insert("tenant", user);
+        request
+    };
+    for (user, second) in [("ann", 409), ("acme", 200)] {
+        let outer = per("tenant", &Engine::in_memory());
+        let inner = outer.clone().header(http::HeaderName::from_static("request-id"));
+        let app = counter().layer(inner).layer(axum::middleware::map_request(narrow)).layer(outer);
+        let send = async |user| call(&app, post("/").header("tenant", "acme").header("user", user), "").await;
+        assert_eq!(send(user).await.text(), "1");
+        assert_eq!(send("bob").await.status, second);
+    }
+}

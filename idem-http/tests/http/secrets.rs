@@ -54,7 +54,7 @@ async fn no_log_line_and_no_problem_shows_a_key_a_scope_or_a_payload() {
     assert_eq!(problems.len(), 4, "{problems:?}");
     let logged = String::from_utf8(log.0.lock().expect("no panic under it").clone()).expect("text");
     let logged: Vec<_> = logged.lines().filter(|line| line.contains("idem")).collect();
-    assert!(logged.iter().any(|line| line.contains("operation=http")), "{logged:?}");
+    assert!(logged.iter().any(|line| line.contains(r#"operation="http""#)), "{logged:?}");
     for told in logged.into_iter().chain(problems.iter().map(String::as_str)) {
         assert!(!told.contains("canary"), "{told}");
     }
