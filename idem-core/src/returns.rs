@@ -117,19 +117,20 @@ struct Keep<E> {
     decode: fn(Codec, &[u8]) -> Result<E, DecodeError>,
 }
 
-/// Selects an error if any of its functions does. It has a fixed size, so that `Errors` can be a constant.
-struct Predicates<E>([Option<Predicate<E>>; 4]);
+/// Selects an error if any of its functions does. It has a fixed size, so that `Errors` can be a constant, and a
+/// small one, because the future of every call holds it.
+struct Predicates<E>([Option<Predicate<E>>; 3]);
 
 type Predicate<E> = fn(&E) -> bool;
 
 impl<E> Predicates<E> {
-    const NONE: Self = Self([None; 4]);
+    const NONE: Self = Self([None; 3]);
 
     const fn and(self, which: Predicate<E>) -> Self {
-        let [first, second, third, None] = self.0 else {
-            panic!("`Errors` takes at most four `unknown` and four `keep` predicates");
+        let [first, second, None] = self.0 else {
+            panic!("`Errors` takes at most three `unknown` and three `keep` predicates");
         };
-        Self([Some(which), first, second, third])
+        Self([Some(which), first, second])
     }
 
     const fn is_empty(&self) -> bool {
@@ -160,7 +161,7 @@ impl<E> Errors<E> {
     ///
     /// # Panics
     ///
-    /// Panics on the fifth call.
+    /// Panics on the fourth call.
     #[must_use]
     pub const fn unknown(mut self, which: fn(&E) -> bool) -> Self {
         self.unknown = self.unknown.and(which);
@@ -182,7 +183,7 @@ impl<E> Errors<E> {
     ///
     /// # Panics
     ///
-    /// Panics on the fifth call.
+    /// Panics on the fourth call.
     #[must_use]
     pub const fn keep(mut self, which: fn(&E) -> bool) -> Self
     where

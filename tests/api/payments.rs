@@ -180,6 +180,7 @@ async fn a_released_key_at_the_limit_needs_no_lookup() {
     let engine = Engine::in_memory();
     let call = async || {
         let call = engine.operation("charge").policy(Policy::new().max_attempts(NonZeroU32::MIN)).key("a");
+        let call = call.errors(idem::call::Errors::new().unknown(|_| false));
         call.recover(async || panic!("the lookup ran")).run(async |_| Err::<u32, _>(PayError::Declined)).await
     };
     assert_eq!(call().await, Err(PayError::Declined));

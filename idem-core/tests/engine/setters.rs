@@ -32,20 +32,20 @@ async fn retry(errors: Errors<PayError>, status: u16, next: u32) -> Result<Resul
     }
 }
 
-const UNKNOWN: Errors<PayError> = Errors::new().unknown(is::<1>).unknown(is::<2>).unknown(is::<3>).unknown(is::<4>);
+const UNKNOWN: Errors<PayError> = Errors::new().unknown(is::<1>).unknown(is::<2>).unknown(is::<3>);
 
 #[tokio::test(start_paused = true)]
 async fn every_unknown_predicate_blocks_the_key() {
-    for status in 1..=4 {
+    for status in 1..=3 {
         assert_eq!(retry(UNKNOWN, status, 1).await, Err(ErrorKind::UnknownOutcome));
     }
-    assert_eq!(retry(UNKNOWN, 5, 1).await, Ok(Ok(())));
+    assert_eq!(retry(UNKNOWN, 4, 1).await, Ok(Ok(())));
 }
 
 #[test]
-#[should_panic(expected = "at most four")]
-fn a_fifth_predicate_is_refused() {
-    let _ = UNKNOWN.unknown(is::<5>);
+#[should_panic(expected = "at most three")]
+fn a_fourth_predicate_is_refused() {
+    let _ = UNKNOWN.unknown(is::<4>);
 }
 
 #[tokio::test(start_paused = true)]
