@@ -19,17 +19,16 @@ use crate::row::{Fields, Row};
 /// guess.
 const LOCKED: ClaimReply = ClaimReply::InFlight { left: Duration::from_secs(1) };
 
-/// Builds a statement that returns whether the schema is current, whether `$condition` holds, whether the lock was
-/// acquired, and the row.
+/// Builds a statement that returns whether the schema is current, whether each `$condition` holds, whether the lock
+/// was acquired, and the row.
 macro_rules! claim {
-    ($condition:literal) => {
+    ($($condition:literal),*) => {
         concat!(
             "
     SELECT boolsend(EXISTS (SELECT FROM pg_proc WHERE oid = 'idem_claim'::regproc AND prosrc LIKE '%idem schema %'))
-        || boolsend(",
-            $condition,
-            ")
-        || boolsend(turn) || coalesce(int8send(life) || record, '')
+        ",
+            $("|| boolsend(", $condition, ") ",)*
+            "|| boolsend(turn) || coalesce(int8send(life) || record, '')
     FROM idem_claim(convert_from($1, 'UTF8'))"
         )
     };
@@ -198,10 +197,7 @@ pub async fn finish_keyless_call<V, A: Adapter<V>>(tx: &mut A, depth: u32) -> Re
 
 /// Rolls back everything since the guard was opened.
 pub async fn roll_back_call<V, A: Adapter<V>>(tx: &mut A, depth: u32) -> Result<(), StoreError> {
-    let undo = format!("ROLLBACK TO {0}; RELEASE {0}", guard(depth));
-    // Try twice. If the body abandoned a statement that then failed, sqlx reports that error instead of sending the
-    // next statement.
-    if execute(tx, &undo).await.is_ok() { Ok(()) } else { execute(tx, &undo).await }
+    execute_after_body(tx, &format!("ROLLBACK TO {0}; RELEASE {0}", guard(depth))).await
 }
 
 /// Claims a key without a guard.
@@ -224,7 +220,7 @@ pub async fn complete<V, A: Adapter<V>>(tx: &mut A, request: &Complete) -> Resul
 /// Makes the commit fail, because a claim without a guard has no savepoint to roll back to. Later claims find this
 /// cursor, and fail too.
 pub async fn undo_call<V, A: Adapter<V>>(tx: &mut A) -> Result<(), StoreError> {
-    execute(tx, &format!("DECLARE idem_unguarded CURSOR WITH HOLD FOR {UNFINISHED}")).await
+    execute_after_body(tx, &format!("DECLARE idem_unguarded CURSOR WITH HOLD FOR {UNFINISHED}")).await
 }
 
 async fn decide<V, A: Adapter<V>>(
@@ -233,7 +229,7 @@ async fn decide<V, A: Adapter<V>>(
     guard: &str,
 ) -> Result<(ClaimReply, Option<Row>), StoreError> {
     let params = [request.identity.text().as_bytes(), guard.as_bytes()];
-    let (reply, row, is_guard_open) = ask(tx, request, CLAIM, &params).await?;
+    let (reply, row, [is_guard_open]) = ask(tx, request, CLAIM, &params).await?;
     if is_guard_open {
         // An overlapping or cancelled call has left its guard open. Rolling back to that guard would silently discard
         // what the caller has written since.
@@ -242,16 +238,19 @@ async fn decide<V, A: Adapter<V>>(
     Ok((reply, row))
 }
 
-/// Runs a statement of `claim!`. Returns the reply to `request`, the row, and whether the statement's condition holds.
-async fn ask<V, A: Adapter<V>>(
+/// Runs a statement of `claim!`. Returns the reply to `request`, the row, and whether each of its conditions holds.
+async fn ask<V, A: Adapter<V>, const CONDITIONS: usize>(
     tx: &mut A,
     request: &Claim,
     statement: &'static str,
     params: &[&[u8]],
-) -> Result<(ClaimReply, Option<Row>, bool), StoreError> {
+) -> Result<(ClaimReply, Option<Row>, [bool; CONDITIONS]), StoreError> {
     let mut fields = Fields::first(tx.query(statement, params).await.map_err(PostgresError::uncommitted)?);
     let is_schema_current = fields.flag()?;
-    let holds = fields.flag()?;
+    let mut holds = [false; CONDITIONS];
+    for condition in &mut holds {
+        *condition = fields.flag()?;
+    }
     let has_lock = fields.flag()?;
     if !is_schema_current {
         warn_outdated_schema();
@@ -317,4 +316,10 @@ async fn close_guard<V, A: Adapter<V>>(tx: &mut A, guard: &str) -> Result<(), St
 
 async fn execute<V, A: Adapter<V>>(tx: &mut A, sql: &str) -> Result<(), StoreError> {
     tx.execute(sql).await.map_err(PostgresError::uncommitted)
+}
+
+/// Tries twice. If the body abandoned a statement that then failed, sqlx reports that error instead of sending the next
+/// statement.
+async fn execute_after_body<V, A: Adapter<V>>(tx: &mut A, sql: &str) -> Result<(), StoreError> {
+    if execute(tx, sql).await.is_ok() { Ok(()) } else { execute(tx, sql).await }
 }

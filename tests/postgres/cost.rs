@@ -76,6 +76,8 @@ async fn without_idem_swap_no_plan_from_a_small_table_reads_a_large_one() {
 
     // Sessions report their statistics when they end.
     pool.close().await;
+    // sqlx can leave a connection open that was being returned to the pool.
+    db.run("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'app'").await;
     eventually("the statistics arrive", async || statistic(&db, "n_tup_upd").await == 70).await;
     let scanned = statistic(&db, "seq_tup_read").await;
     assert!(scanned < 100_000, "{scanned} rows");

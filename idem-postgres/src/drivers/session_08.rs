@@ -83,9 +83,15 @@ impl Session for Checkout {
     async fn roll_back(mut self) {
         // Try twice. If an abandoned statement has failed, sqlx reports that error instead of sending the next one.
         for _ in 0..2 {
-            if let Ok(true) = self.try_roll_back().await {
-                self.connection = None;
-                return;
+            match self.try_roll_back().await {
+                Ok(true) => {
+                    self.connection = None;
+                    return;
+                }
+                Ok(false) | Err(Error::Database(_)) => {}
+                // After a cancelled `COPY`, sqlx reads each reply one statement late, so a second check would pass on
+                // the reply to the first.
+                Err(_) => return,
             }
         }
     }

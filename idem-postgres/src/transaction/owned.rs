@@ -12,13 +12,20 @@ use idem_core::store::{StoreError, Transaction};
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
-use super::{LOCKED, UNFINISHED, ask, execute, find_call, guard, insert, lock_call, probe_call, supersede};
+use super::{
+    LOCKED, SERIALIZATION_FAILURE, UNFINISHED, ask, execute, find_call, guard, insert, lock_call, probe_call, supersede,
+};
 use crate::adapter::Adapter;
 use crate::error::PostgresError;
 
 /// A new transaction has no other call, so this replaces the check for an open guard. It returns instead whether all
-/// statements share one snapshot.
-const FIRST_CLAIM: &str = claim!("current_setting('transaction_isolation') IN ('repeatable read', 'serializable')");
+/// statements share one snapshot, and whether the transaction is read-only.
+const FIRST_CLAIM: &str = claim!(
+    "current_setting('transaction_isolation') IN ('repeatable read', 'serializable')",
+    "current_setting('transaction_read_only')::bool"
+);
+
+const READ_ONLY: &str = "Postgres is read-only, as a standby is";
 
 /// How long a rollback may wait for the server, and for a statement that a cancelled call has left running.
 const ROLLBACK_LIMIT: Duration = Duration::from_secs(30);
@@ -154,13 +161,21 @@ impl<S: Session> Transaction<S::Via> for Owned<S> {
 
     async fn enter_call(&mut self, request: &Claim, depth: u32) -> Result<ClaimReply, StoreError> {
         let tx = self.begun().await?;
-        let (reply, row, keeps_snapshot) = ask(tx, request, FIRST_CLAIM, &[request.identity.text().as_bytes()]).await?;
+        let (reply, row, [keeps_snapshot, is_read_only]) =
+            ask(tx, request, FIRST_CLAIM, &[request.identity.text().as_bytes()]).await?;
         if let ClaimReply::Acquired(_) = reply {
-            if !supersede(tx, request, row).await? {
-                return Ok(LOCKED);
+            // The body's first write would fail, which a consumer would count against its message.
+            if is_read_only {
+                return Err(StoreError::Unavailable(PostgresError::new(Some("25006"), READ_ONLY).into()));
             }
             // The snapshot is older than the lock, so it can hide a duplicate that has committed in between.
-            if keeps_snapshot && probe_call(tx, request).await?.is_some() {
+            let is_stale = match supersede(tx, request, row).await {
+                Ok(true) => keeps_snapshot && probe_call(tx, request).await?.is_some(),
+                Ok(false) => return Ok(LOCKED),
+                Err(error) if is_serialization_failure(&error) => true,
+                Err(error) => return Err(error),
+            };
+            if is_stale {
                 return Ok(ClaimReply::InFlight { left: Duration::ZERO });
             }
             self.open_guard(depth).await?;
@@ -183,6 +198,10 @@ impl<S: Session> Transaction<S::Via> for Owned<S> {
     async fn finish_keyless_call(&mut self, depth: u32) -> Result<(), StoreError> {
         self.commit(depth).await
     }
+}
+
+fn is_serialization_failure(error: &StoreError) -> bool {
+    PostgresError::find(error).and_then(PostgresError::sqlstate) == Some(SERIALIZATION_FAILURE)
 }
 
 impl<S: Session> AsMut<S::Connection> for Owned<S> {

@@ -81,3 +81,36 @@ async fn the_services_own_transactions_work_after_any_call() {
     assert_eq!(shop.stored(), (2, 2));
     assert!(!pay(&pool, "d").await.unwrap().is_replayed());
 }
+
+#[tokio::test]
+async fn the_pools_next_user_gets_its_own_reply_after_a_cancelled_copy() {
+    let Some(shop) = Shop::start(&[]) else { return };
+    let pool = shop.pool(1);
+    let slow =
+        "CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(0.3); RETURN NEW; END';
+        CREATE TRIGGER slow BEFORE INSERT ON payments FOR EACH ROW EXECUTE FUNCTION slow()";
+    pool.execute(slow).await.unwrap();
+    let copying = call("order").run_on(&pool, async |db, _| {
+        let mut copy = db.copy_in_raw("COPY payments FROM STDIN").await?;
+        copy.send(&b"order\n"[..]).await?;
+        tokio::time::timeout(Duration::from_millis(20), copy.finish()).await??;
+        Ok::<_, BoxError>(())
+    });
+    copying.await.unwrap_err();
+    assert!(pool.execute("SELECT 1 / 0").await.is_err());
+    assert_eq!(shop.stored(), (0, 0));
+}
+
+#[tokio::test]
+async fn undo_call_prevents_the_commit_although_an_abandoned_statement_has_failed() {
+    let Some(shop) = Shop::start(&[]) else { return };
+    let mut tx = shop.pool(1).begin().await.unwrap();
+    insert(&mut tx, "order").await.unwrap();
+    let mut savepoint = tx.begin().await.unwrap();
+    let fails = run(&mut savepoint, "SELECT 1 / (count(*) - 1) FROM pg_sleep(0.3)");
+    drop(tokio::time::timeout(Duration::from_millis(20), fails).await);
+    drop(savepoint);
+    idem::store::Transaction::undo_call(&mut tx, 0).await.unwrap();
+    tx.commit().await.unwrap_err();
+    assert_eq!(shop.stored(), (0, 0));
+}

@@ -185,8 +185,13 @@ const PAUSE_FIRST_CLAIM: &str = "
 
 #[tokio::test]
 async fn a_call_has_the_pools_isolation_level_and_does_not_run_if_its_snapshot_hides_a_duplicate() {
-    for level in ["read committed", "repeatable read", "serializable"] {
+    let cases =
+        [("read committed", false), ("repeatable read", false), ("serializable", false), ("serializable", true)];
+    for (level, has_expired_record) in cases {
         let Some(shop) = Shop::start(&[&format!("default_transaction_isolation={level}")]) else { return };
+        if has_expired_record {
+            shop.sql("INSERT INTO idem_records VALUES ('pay::order', '', now())");
+        }
         shop.sql(PAUSE_FIRST_CLAIM);
         let pool = shop.pool(2);
         let runs = AtomicU32::new(0);
@@ -213,6 +218,17 @@ async fn a_call_has_the_pools_isolation_level_and_does_not_run_if_its_snapshot_h
         assert_eq!(runs.load(SeqCst), 1, "{level}");
         assert_eq!(shop.sql("SELECT order_id FROM payments"), level);
     }
+}
+
+#[tokio::test]
+async fn a_read_only_server_replays_but_starts_no_body() {
+    let Some(shop) = Shop::start(&[]) else { return };
+    pay(&shop.pool(1), "paid").await.unwrap();
+    shop.sql("ALTER DATABASE postgres SET default_transaction_read_only = on");
+    let pool = shop.pool(1);
+    assert!(pay(&pool, "paid").await.unwrap().is_replayed());
+    let refused = idem_error(pay(&pool, "new").await);
+    assert!(matches!(refused.kind(), ErrorKind::Store(_)) && !refused.follows_body(), "{refused:?}");
 }
 
 #[tokio::test]
