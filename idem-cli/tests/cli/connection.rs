@@ -246,13 +246,26 @@ async fn doctor_asks_for_a_standby_first_and_fails_while_commits_wait_for_one() 
 
     let name = server.psql("SELECT upper(application_name) FROM pg_stat_replication").unwrap();
     let both = format!("(other, {name})");
-    for (names, is_enough) in
-        [("*", true), ("other", false), (&format!("ANY 1 {both}"), true), (&format!("FIRST 2 {both}"), false)]
-    {
+    for (names, is_enough) in [
+        ("*", true),
+        ("other", false),
+        (&format!("ANY 1 {both}"), true),
+        (&format!("{name}0"), false),
+        (&format!("\"{name}\""), true),
+        (&format!("FIRST 2 {both}"), false),
+    ] {
         wait_for(names);
         expect_within(PATIENCE, || passes(&owner) == is_enough);
         assert_eq!(passes(&ordinary), is_enough, "{names}");
     }
+}
+
+#[test]
+fn doctor_needs_no_standby_if_the_server_has_no_wal_senders() {
+    let settings = ["max_wal_senders=0", "synchronous_standby_names=absent"];
+    let Some(server) = test_support::Postgres::start_or_skip(&settings) else { return };
+    server.psql(idem::postgres::SCHEMA).unwrap();
+    Shell::new(server.url()).exits(0, "idem doctor");
 }
 
 #[test]

@@ -30,13 +30,14 @@ const SCHEDULE_SWEEP: &str = "Some records expired more than a day ago and have 
 ///
 /// The store raises `synchronous_commit` from `off` to `on`, so only `local` spares its commits the wait. A setting
 /// such as `ANY 2 (a, b, c)` needs that many standbys. An ordinary role sees a null `sync_state`, so it counts each
-/// standby whose name occurs in the setting.
-const LACKS_STANDBY: &str = "
-    SELECT names <> '' AND current_setting('synchronous_commit') <> 'local'
+/// standby that the setting names. Postgres ignores the setting if `max_wal_senders` is 0.
+const LACKS_STANDBY: &str = r#"
+    SELECT names <> '' AND current_setting('synchronous_commit') <> 'local' AND current_setting('max_wal_senders') <> '0'
         AND coalesce(substring(names FROM '([0-9]+)[[:space:]]*[(]')::int, 1) > (
-            SELECT count(*) FROM pg_stat_replication
-            WHERE coalesce(sync_state <> 'async', names LIKE '%*%' OR strpos(names, lower(application_name)) > 0))
-    FROM lower(current_setting('synchronous_standby_names')) AS names";
+            SELECT count(*) FROM pg_stat_replication, lower(application_name) AS name
+            WHERE coalesce(sync_state <> 'async', names LIKE '%*%' OR strpos(names, '"' || name || '"') > 0
+                OR name = ANY (regexp_split_to_array(names, '[[:space:],()]+'))))
+    FROM lower(current_setting('synchronous_standby_names')) AS names"#;
 
 const CONNECT_STANDBY: &str = "not ready: new calls fail, because commits wait for a synchronous standby that is not \
     connected; connect one whose `application_name` is in `synchronous_standby_names`; clearing that setting also ends \
