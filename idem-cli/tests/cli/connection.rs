@@ -263,7 +263,7 @@ async fn doctor_asks_for_a_standby_first_and_fails_while_commits_wait_for_one() 
 #[test]
 fn doctor_needs_no_standby_if_the_server_has_no_wal_senders() {
     let settings = ["max_wal_senders=0", "synchronous_standby_names=absent"];
-    let Some(server) = test_support::Postgres::start_or_skip(&settings) else { return };
+    let Some(server) = Postgres::start_or_skip(&settings) else { return };
     server.psql(idem::postgres::SCHEMA).unwrap();
     Shell::new(server.url()).exits(0, "idem doctor");
 }
