@@ -1,7 +1,7 @@
 //! Validates the attribute's arguments against the function, with errors that suggest a fix.
 
-use proc_macro2::Span;
-use quote::{ToTokens, quote};
+use proc_macro2::{Span, TokenStream};
+use quote::{ToTokens, quote, quote_spanned};
 use syn::ext::IdentExt;
 use syn::{Error, Expr, Ident, LitStr, Path, Result, ReturnType, Type, parse_quote};
 
@@ -11,7 +11,6 @@ use crate::function::{Binding, Function};
 use crate::missed::Missed;
 use crate::options::Options;
 use crate::returns::returns;
-use crate::safety;
 use crate::words::{CLOCKS, Words};
 
 /// Everything the expansion needs to know.
@@ -45,6 +44,12 @@ pub(crate) enum Name {
     Explicit(LitStr),
     /// The function's name, which the expansion appends to the module path.
     FromFunction(String),
+}
+
+/// Generates the name of a function that has no `name`, as an expression that expands to a string literal.
+pub(crate) fn default_name(function: &str) -> TokenStream {
+    let path = format!("::{function}");
+    quote_spanned!(Span::mixed_site()=> ::core::concat!(::core::module_path!(), #path))
 }
 
 /// A name bound by the function's arguments, and what it is used for.
@@ -116,11 +121,12 @@ impl Operation {
             function,
         };
         operation.read_expressions()?;
-        safety::check(&operation)?;
-        if let Some(detach) = &mut operation.options.detach {
-            detach.hold_unnamed(&mut operation.function)?;
-        }
         Ok(operation)
+    }
+
+    /// Gives names to the `_` arguments that `detach` moves into its task.
+    pub(crate) fn hold_unnamed(&mut self) -> Result<()> {
+        self.options.detach.as_mut().map_or(Ok(()), |detach| detach.hold_unnamed(&mut self.function))
     }
 
     /// Validates the attribute's expressions, and marks the arguments that they use.

@@ -13,9 +13,8 @@ use syn::visit::{self, Visit};
 use syn::{Error, Ident, Pat, Result, Type};
 
 use crate::detach::ungroup;
-use crate::expand::default_name;
 use crate::missed::Missed;
-use crate::operation::{Name, Operation};
+use crate::operation::{Name, Operation, default_name};
 use crate::words::Words;
 
 /// Introduces the last part of a message, where that part keeps the behavior as well as the records.

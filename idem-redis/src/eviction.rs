@@ -6,19 +6,12 @@
 use bytes::Bytes;
 use futures_util::future::join_all;
 use idem_core::protocol::{Claim, ClaimReply};
-use idem_core::store::{Flaw, StoreError};
+use idem_core::store::StoreError;
 
 use crate::connection::Purpose;
+use crate::error::eviction_refusal;
 use crate::scripts;
 use crate::topology::{Route, Topology};
-
-/// Describes the refusal of the server at `location`, and its cure.
-pub(crate) fn refusal(location: &str) -> Flaw {
-    Flaw::Evicts(format!(
-        "Redis {location} evicts records, so a call that must not repeat cannot start a new key; use a server with \
-         maxmemory-policy noeviction, or accept repeats with RedisStoreBuilder::allow_eviction"
-    ))
-}
 
 /// Returns the location of a primary that evicts records.
 pub(crate) async fn find_primary(topology: &Topology) -> Option<String> {
@@ -48,6 +41,6 @@ pub(crate) async fn claim_existing(
     if reply.is_some() || (began_at_evicting_server && !route.connection.evicts()) {
         Ok(reply)
     } else {
-        Err(StoreError::Unavailable(refusal(&location).into()))
+        Err(StoreError::Unavailable(eviction_refusal(&location).into()))
     }
 }
