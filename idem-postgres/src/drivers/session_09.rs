@@ -7,9 +7,9 @@ use std::ptr;
 
 use idem_core::store::Pool;
 
-use super::Sqlx;
-use super::driver::{Connection, Executor, PgConnection, PgPool, Postgres, Transaction};
+use super::driver::{Connection, Executor, PgConnection, PgPool, Postgres, Row, Transaction};
 use super::sqlx::convert;
+use super::{Sqlx, trusted};
 use crate::error::PostgresError;
 use crate::transaction::owned::{Owned, Session};
 
@@ -53,10 +53,14 @@ impl Session for Transaction<'static, Postgres> {
         // begin an empty one if sqlx still counts one. If it counts a leaked savepoint too, its rollback to that fails.
         let rollback = if self.is_in_transaction() { "ROLLBACK; BEGIN" } else { "ROLLBACK" };
         // Try twice. If an abandoned statement has failed, sqlx reports that error instead of sending the next one.
-        for _ in 0..2 {
-            if self.connection().execute(rollback).await.is_ok() {
+        for number in 0..2_i32 {
+            let rows = self.connection().fetch_all(trusted(format!("{rollback}; SELECT {number}"))).await;
+            if rows.is_ok_and(|rows| rows.first().and_then(|row| row.try_get(0).ok()) == Some(number)) {
                 return;
             }
         }
+        // After a cancelled `COPY`, sqlx reads each reply one statement late. A `Transaction` cannot close its
+        // connection, so leave an error for the pool's ping to read.
+        let _ = self.connection().execute("SELECT 1 / 0").await;
     }
 }
