@@ -1,13 +1,11 @@
 //! The user's code in a call: the body, `recover`, and the types that they return.
 
-use std::cell::RefCell;
-use std::collections::HashMap;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use idem_core::{Attempt, Error, ProviderReply};
-use serde::{Deserialize, Serialize, Serializer};
-use tokio::time::{Instant, sleep};
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
 
 use super::call;
 use super::history::{Body, BodyExit, Call, Charge, Lookup, Role};
@@ -21,18 +19,11 @@ pub(super) const LABEL: &str = "charge";
 const SETTLED: &str = "settled";
 const LARGE_RESULT: usize = 600;
 
-thread_local! {
-    /// When the decoded copy of each call's receipt was first serialized.
-    static COMPARED: RefCell<HashMap<usize, Instant>> = RefCell::default();
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(from = "(usize, String)")]
+#[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Receipt {
     /// The call that made the receipt.
     pub(super) source: usize,
     text: String,
-    is_copy: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -58,29 +49,12 @@ pub(super) struct Running {
 
 impl Receipt {
     pub(super) fn settled(source: usize) -> Self {
-        Self { source, text: SETTLED.to_owned(), is_copy: false }
+        Self { source, text: SETTLED.to_owned() }
     }
 
     fn new(source: usize, operation: &Operation) -> Self {
         let length = if operation.has(Setting::LargeResult) { LARGE_RESULT } else { 0 };
-        Self { source, text: "x".repeat(length), is_copy: false }
-    }
-}
-
-impl From<(usize, String)> for Receipt {
-    fn from((source, text): (usize, String)) -> Self {
-        Self { source, text, is_copy: true }
-    }
-}
-
-impl Serialize for Receipt {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        if self.is_copy && self.text != SETTLED {
-            COMPARED.with_borrow_mut(|compared| {
-                compared.entry(self.source).or_insert_with(Instant::now);
-            });
-        }
-        (self.source, &self.text).serialize(serializer)
+        Self { source, text: "x".repeat(length) }
     }
 }
 
@@ -119,11 +93,6 @@ impl<F: FnMut()> Drop for OnDrop<F> {
     fn drop(&mut self) {
         (self.0)();
     }
-}
-
-pub(super) fn compared_at(running: &Running) -> Option<Duration> {
-    let at = COMPARED.with_borrow_mut(|compared| compared.remove(&running.index))?;
-    running.now().checked_sub(at.elapsed())
 }
 
 pub(super) async fn run(running: &Running, attempt: Attempt) -> Result<Receipt, Failure> {

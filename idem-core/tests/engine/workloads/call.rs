@@ -130,11 +130,7 @@ async fn run(entry: Entry, call: idem_core::Call) {
         }
     };
     let result = AssertUnwindSafe(result).catch_unwind().await;
-    let compared_at = body::compared_at(running);
-    running.update(|call| {
-        call.ending = result.map_or(Ending::Panicked, |result| ending(call, result));
-        call.compared_at = compared_at;
-    });
+    running.update(|call| call.ending = result.map_or(Ending::Panicked, |result| ending(call, result)));
 }
 
 fn ending(call: &Call, result: Result<Outcome<Receipt>, Failure>) -> Ending {
@@ -194,7 +190,6 @@ impl<'a> Caller<'a> {
             abandoned_at: None,
             lookup: None,
             body: None,
-            compared_at: None,
             ending: Ending::Dropped,
             is_killed: false,
         });

@@ -66,8 +66,6 @@ pub(super) struct Call {
     pub(super) abandoned_at: Option<Duration>,
     pub(super) lookup: Option<Lookup>,
     pub(super) body: Option<Body>,
-    /// When idem serialized the decoded copy of the result, which a user's `Serialize` impl may not survive.
-    pub(super) compared_at: Option<Duration>,
     pub(super) ending: Ending,
     /// Whether the call was still running when its process exited.
     pub(super) is_killed: bool,

@@ -98,15 +98,8 @@ fn add_concurrent_duplicate(history: &mut History) {
     let index = history.calls.len();
     let duplicate = &history.calls[1];
     let identity = duplicate.identity.clone();
-    let call = Call {
-        index,
-        identity: identity.clone(),
-        lookup: None,
-        body: None,
-        compared_at: None,
-        ending: Ending::Dropped,
-        ..*duplicate
-    };
+    let call =
+        Call { index, identity: identity.clone(), lookup: None, body: None, ending: Ending::Dropped, ..*duplicate };
     history.calls.push(call);
     history.key_mut(&identity).calls.push(index);
 }

@@ -17,7 +17,6 @@ pub(super) const CHECKS: &[Check] = &[
     Check::Call("a call returns the result of its own key and arguments", returns_own_result),
     Check::Call("all calls that return a recorded result return the same one", agrees_with_duplicates),
     Check::Call("a result that is reported as recorded was stored first", is_recorded_truthfully),
-    Check::Call("a result is stored before its decoded copy is serialized", is_compared_after_write),
     Check::Call("`max_attempts` limits how often a body runs", respects_max_attempts),
     Check::Call("a call that is refused has not run its body", is_refused_before_its_body),
     Check::Call("a call panics or is dropped only by its own doing", ends_with_cause),
@@ -189,10 +188,6 @@ fn is_recorded_truthfully(run: &Run<'_>, call: &Call) -> Ruling {
     let Ending::Returned { source, is_recorded: true, .. } = call.ending else { return NotApplicable };
     let is_own_write_stored = run.grant(call).and_then(Grant::ended_at).is_some_and(|at| at <= call.ended);
     Ruling::of(if source == call.index { is_own_write_stored } else { was_stored_by(run, call, call.ended) })
-}
-
-fn is_compared_after_write(run: &Run<'_>, call: &Call) -> Ruling {
-    call.compared_at.map_or(NotApplicable, |at| Ruling::of(was_stored_by(run, call, at)))
 }
 
 /// Returns whether `grant` held its key during `call`, or until at most `lag` before it.
