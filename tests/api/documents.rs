@@ -171,6 +171,14 @@ fn the_manuals_payments_are_the_ones_that_are_tested() {
     }
 }
 
+#[test]
+fn the_readmes_steps_after_a_charge_are_the_ones_that_are_tested() {
+    let readme = normalized(&read("README.md"));
+    let start = readme.find("#[idempotent(name=\"payments.pay\"").expect("a listing");
+    let shown = readme[start..].split_inclusive('}').next().expect("a body");
+    assert!(normalized(&read("tests/api/payments.rs")).contains(shown), "{shown}");
+}
+
 /// Returns the listings of `page` that are not doctests.
 fn listings(page: &str) -> Vec<String> {
     let text = read(page);

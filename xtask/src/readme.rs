@@ -101,8 +101,8 @@ pub(crate) fn write_project(package: &Path, source: &str) -> io::Result<()> {
 pub(crate) fn run_program(run: &mut Command) -> Result<Outcome, Error> {
     let server = RedisServer::builder().program(setup::redis_server()?).start().map_err(failed)?;
     let outcome = check(run.env("REDIS_URL", server.url()))?;
-    if outcome == Outcome::Passed && server.command(&["DBSIZE"]).map_err(failed)?.int() != Some(1) {
-        return Err(failed("it did not store exactly one result in Redis"));
+    if outcome == Outcome::Passed && server.command(&["DBSIZE"]).map_err(failed)?.int() != Some(2) {
+        return Err(failed("it did not store exactly the results of `pay` and `charge` in Redis"));
     }
     Ok(outcome)
 }
