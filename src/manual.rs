@@ -51,16 +51,7 @@ page!(observability, "observability.md");
 page!(cli, "cli.md");
 page!(performance, "performance.md", images: ["diagrams/first-calls.svg"]);
 page!(custom_stores, "custom-stores.md", features: ["conformance"]);
-page!(upgrading, "upgrading.md");
 
 // The longer recipes
 page!(long_jobs, "long-jobs.md");
 page!(encrypted_results, "encrypted-results.md");
-
-/// See [`performance`].
-#[cfg(not(doctest))]
-pub mod benchmarks {}
-
-/// See [`webhooks`].
-#[cfg(not(doctest))]
-pub mod queued_webhooks {}

@@ -51,6 +51,9 @@ use serde::de::DeserializeOwned;
 /// compares it with the original. If they differ, idem does not store the result, logs a warning, and counts it in
 /// [`LOSSY_RESULTS`](crate::metrics::LOSSY_RESULTS).
 ///
+/// The comparison takes longer if a result is lossy or has a random encoding, such as an encrypted field. A map of
+/// 250 KiB is then five times slower to store.
+///
 /// Rounding noise is no loss, so `rust_decimal::serde::float` and `serde_with`'s `DurationSecondsWithFrac` are replayed. A
 /// float or a decimal in a string may be off by 2e-15 of its size, or by exactly one nanosecond in seconds, milliseconds
 /// or microseconds, unless it becomes zero. The comparison cannot see the unit, so it also accepts 12.341 as 12.34.

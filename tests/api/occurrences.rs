@@ -198,7 +198,6 @@ async fn adding_skip_all_needs_a_new_name_while_old_records_exist() {
     async fn new_name(alert: &str, _annotation: &str) -> Result<u32, Error> {
         Ok(2)
     }
-    assert!(include_str!("../../docs/upgrading.md").contains("Give the function a new `name` too"));
     let engine = idem::Engine::in_memory();
     let old = engine.operation("alerts.page").key("disk").fingerprint(&("disk", "91% full"));
     old.run(async |_| Ok::<_, Error>(1)).await.unwrap();

@@ -158,7 +158,22 @@ impl Fallback {
     ///
     /// That release could encode different keys as the same text, so only records claimed before `upgraded_at` are
     /// used. Choose a fixed time shortly after its last process stopped. Calls whose encoding did not change send no
-    /// additional request.
+    /// additional request. That release cannot run beside a later one, so stop all of its processes first.
+    ///
+    /// Without this fallback, the body runs again for:
+    ///
+    /// - a multi-part key inside another key or a scope, such as `(tenant, Event::Paid(7))`;
+    /// - a default name inside a raw module, such as `mod r#async`;
+    /// - `chrono` and `time` dates before year 0 or after 9999.
+    ///
+    /// Duplicates also fail with `Mismatch` if the last argument is `None`, or a derived key is inside another key.
+    ///
+    /// These differences remain with the fallback, and none causes a rerun:
+    ///
+    /// - A retry that crashed is reported as `UnknownOutcome` instead of being taken over, if its operation could
+    ///   leave an outcome unknown, or used `recover`, `OnCrash::Refuse` or a retention above 3.5 days.
+    /// - A takeover that was cancelled before its body started is listed as `Crashed` instead of `Released`.
+    /// - The reported age of a retry counts from the old attempt.
     pub fn first_release(mut self, upgraded_at: SystemTime) -> Self {
         let micros = upgraded_at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_micros();
         self.rule.first_release = Some(Fence::new(u64::try_from(micros).unwrap_or(u64::MAX)));
