@@ -288,7 +288,8 @@ impl<N> IdempotencyLayer<N> {
     /// `decide` also receives what the layer would do by itself, according to [`methods`](Self::methods),
     /// [`header`](Self::header), [`required`](Self::required) and [`validate_key`](Self::validate_key). Return that
     /// value to accept the default. If you call this method again, the next function receives the decision of this one.
-    /// The scope is only evaluated for a request that gets a key.
+    /// The scope is evaluated for a request that gets a key. An inner layer also evaluates a synchronous scope for one
+    /// that only the outer layer protects, to find out whether the outer layer may store the response.
     ///
     /// ```
     /// use idem::Engine;
