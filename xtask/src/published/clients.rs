@@ -57,6 +57,8 @@ const SUITES: [Suite; 3] = [
             ["Cargo.toml", r#""idem-cli", "#, ""],
             ["Cargo.toml", r#"deadpool-postgres = { version = "0.15""#, r#"deadpool-postgres = { version = "=0.14.0""#],
             ["idem-queue/Cargo.toml", r#"sqlx = { version = "0.8.6""#, r#"sqlx = { version = "0.8""#],
+            // The outbox does not compile with this version of sqlx 0.8, which is older than it allows.
+            ["tests/orm/Cargo.toml", r#""idem-rs/outbox", "#, ""],
         ],
         companions: &[],
         clients: &["sqlx@0.8", "sqlx@0.9", "tokio-postgres@0.7"],
@@ -64,8 +66,7 @@ const SUITES: [Suite; 3] = [
         builds: &[],
         runs: &[
             "--package idem-rs --features conformance,postgres,tokio-postgres --test postgres",
-            // The outbox's tests also use sqlx 0.8, which is now older than it allows.
-            "--package orm-tests --features drivers -- --skip outbox::",
+            "--package orm-tests --features drivers",
         ],
     },
 ];

@@ -2,6 +2,7 @@
 
 #[path = "../../../postgres/driver_suite.rs"]
 mod driver_suite;
+#[cfg(not(old_clients))]
 mod outbox;
 #[path = "../../../postgres/pools/on_sqlx.rs"]
 mod pools;
