@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use idem::{Attempt, Engine, Error, ErrorKind, OnCrash, OnOutage, Policy, idempotent};
 use serde::{Deserialize, Serialize};
+use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -103,11 +104,13 @@ impl Billing {
     }
 
     async fn mark_paid(&self, _order: &str) -> Result<(), PayError> {
+        yield_now().await;
         self.is_paid.store(true, SeqCst);
         Ok(())
     }
 
     async fn send_receipt(&self, _receipt: &str) -> Result<(), PayError> {
+        yield_now().await;
         if self.is_mailer_down.swap(false, SeqCst) {
             return Err(PayError::Declined);
         }
