@@ -134,7 +134,7 @@ pub struct FingerprintBuilder {
     end: usize,
     /// The number of [groups](Self::group) so far, including empty ones.
     groups: u64,
-    /// Whether to compute release 0.1.0's digest, which has no groups and includes trailing `None`s.
+    /// Whether to compute the digest of the first format, which has no groups and includes trailing `None`s.
     first_release: bool,
     failed: Option<FingerprintError>,
 }

@@ -105,7 +105,7 @@ pub struct KeyWriter {
     invalid: Option<InvalidKey>,
     /// The length of the parts that a client has chosen, with one separator for each.
     client_len: usize,
-    /// Whether to use release 0.1.0's encoding, which has no brackets around nested keys.
+    /// Whether to use the first format, which has no brackets around nested keys.
     first_release: bool,
 }
 
@@ -210,8 +210,8 @@ impl Key {
         KeyWriter::of(value, first_release).finish()
     }
 
-    /// Returns whether release 0.1.0 may have encoded this key differently. That release wrote nested keys without
-    /// brackets, and padded the signed year of a date to six digits.
+    /// Returns whether this key may have another text in the first format. That format has no brackets around nested
+    /// keys, and pads the signed year of a date to six digits.
     pub(crate) fn may_have_changed(&self) -> bool {
         self.0.split(SEPARATOR).any(|part| part.starts_with(OPEN) || part.starts_with(['+', '-']))
     }

@@ -1,4 +1,5 @@
-//! Decides when so many of an operation's callers give up that its new calls are refused. See decision 0026.
+//! Decides when so many of an operation's callers give up that its new calls are refused.
+//! `docs/decisions/overload.md` gives the reasons.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;

@@ -2,7 +2,7 @@
 //!
 //! A request is written in a canonical form, which is hashed. Anything that can't be parsed without loss is compared as
 //! bytes. Fingerprints are stored, so the canonical form is frozen. Changing it would require keeping the old form to
-//! recognize existing records, as [`former`] does for release 0.1.1.
+//! recognize existing records, as [`former`] does for the lossy one.
 
 mod canonical;
 pub(crate) mod former;

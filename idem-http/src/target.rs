@@ -69,7 +69,7 @@ impl Received {
 
 impl Former for Received {
     fn fingerprints(&self) -> Vec<Fingerprint> {
-        // Release 0.1.1's fingerprint is lossy, but accepting it does not weaken the comparison for new records. It
+        // The former fingerprint is lossy, but accepting it does not weaken the comparison for new records. It
         // hashes a map, whereas the current fingerprint hashes text, so the two never match.
         let former = |uri| former::fingerprint(&self.parts, uri, &self.body.as_ref()?.data);
         let others = self.config.other_uris(&self.parts).into_iter();

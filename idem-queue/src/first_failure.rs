@@ -8,9 +8,9 @@ use crate::disposition::Reason;
 use crate::history::{History, unix_millis};
 use crate::message::Message;
 
-/// The header that carries the time. Earlier releases of idem strip the headers that start with
-/// [`Reason::HEADER_PREFIX`] when they dead-letter or redrive a message. This name avoids that prefix, so that they
-/// preserve the header.
+/// The header that carries the time. A process that does not know it strips the headers that start with
+/// [`Reason::HEADER_PREFIX`] when it dead-letters or redrives a message. This name avoids that prefix, so that such a
+/// process preserves the header.
 pub(crate) const HEADER: &str = "idem-first-failure";
 /// Stands for an unknown time. It is earlier than every real time, so a later failure never replaces it.
 pub(crate) const UNKNOWN: u64 = 0;

@@ -7,7 +7,7 @@ use super::Call;
 use crate::fingerprint::{Fingerprint, FingerprintBuilder};
 use crate::key::{IdempotencyKey, Key};
 
-/// Computes the fingerprints that earlier releases gave a call. Not public API.
+/// Computes a call's fingerprints in earlier formats. Not public API.
 pub trait Former: Send + Sync {
     /// Returns the fingerprints in the order in which they are tried.
     fn fingerprints(&self) -> Vec<Fingerprint>;
@@ -50,10 +50,10 @@ impl Alias {
 #[derive(Default)]
 pub(super) struct Earlier {
     pub(super) aliases: Vec<Alias>,
-    /// The key as release 0.1.0 wrote it, if that may differ.
+    /// The key in the first format, if that may differ.
     pub(super) first_key: Option<Key>,
-    /// The fingerprint as release 0.1.0 would build it. `None` if the arguments were given as one value, whose encoding
-    /// has not changed.
+    /// The fingerprint in the first format. `None` if the arguments were given as one value, whose encoding is the same
+    /// in both formats.
     pub(super) first_arguments: Option<FingerprintBuilder>,
 }
 

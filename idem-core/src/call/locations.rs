@@ -24,7 +24,7 @@ pub(super) struct Locations {
     pub(super) all: Vec<Location>,
     /// The index of the location in which new keys are claimed.
     pub(super) home: usize,
-    /// The call's fingerprint in release 0.1.0's encoding, if any location may hold records from that release.
+    /// The call's fingerprint in the first format, if any location may hold records in that format.
     pub(super) first_fingerprint: Option<Fingerprint>,
 }
 

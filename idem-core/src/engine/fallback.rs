@@ -87,7 +87,7 @@ pub(crate) struct Rule {
     pub(super) renames: Vec<(Cow<'static, str>, Cow<'static, str>)>,
     pub(crate) before_tx: bool,
     pub(super) overlaps: bool,
-    /// Records with a lower fencing token may use release 0.1.0's key text and fingerprints.
+    /// Records with a lower fencing token may have the key text and fingerprints of the first format.
     pub(crate) first_release: Option<Fence>,
 }
 

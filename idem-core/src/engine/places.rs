@@ -16,7 +16,7 @@ pub(crate) struct Place<'a> {
     /// The engine for the store, or `None` for the call's transaction.
     pub(crate) engine: Option<&'a Engine>,
     pub(crate) name: Name,
-    /// If set, this place uses release 0.1.0's encodings, and only records with a lower fencing token count.
+    /// If set, this place uses the first format, and only records with a lower fencing token count.
     pub(crate) cutoff: Option<Fence>,
     /// Whether new keys are claimed here.
     pub(crate) is_home: bool,
@@ -53,11 +53,11 @@ impl Engine {
             }
         }
         for Source { rule, engine } in sources().filter(|source| source.rule.first_release.is_some()) {
-            // Release 0.1.0 had no transactions, so only places in a store can hold its records.
+            // No transaction wrote the first format, so only places in a store can hold such records.
             let is_there = |store: &Self| engine.as_ref().is_none_or(|old| old.id() == store.id());
             let same = places.iter().filter(|place| place.cutoff.is_none() && place.engine.is_some_and(is_there));
             let first = same.flat_map(|place| {
-                // Release 0.1.0 removed `r#` from default names but not from explicit names, so look under both
+                // The first format omits `r#` from default names but not from explicit names, so look under both
                 // spellings.
                 [place.name.clone(), place.name.replace("::r#", "::").into()].map(|name| Place {
                     engine: place.engine,

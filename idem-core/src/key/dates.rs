@@ -15,7 +15,7 @@ fn write(key: &mut KeyWriter, date: impl fmt::Display, time: [u32; 3], nanos: u3
     dated(key, format_args!("{date}T{hour:02}:{minute:02}:{second:02}{fraction}{zone}"));
 }
 
-/// Appends a part that starts with a date. Release 0.1.0 padded signed years to six digits.
+/// Appends a part that starts with a date. The first format pads signed years to six digits.
 fn dated(key: &mut KeyWriter, part: impl fmt::Display) {
     if key.first_release
         && let Some((sign @ ("+" | "-"), unsigned)) = part.to_string().split_at_checked(1)

@@ -125,15 +125,15 @@ impl Record {
     }
 }
 
-/// Rewrites an unfinished record that has an origin letter of release 0.1.0. Mirrors `translate_origin` in
+/// Rewrites an unfinished record that has an origin letter of the first format. Mirrors `translate_origin` in
 /// `record.lua`.
 ///
-/// That release wrote `s` for `AfterTakeover` (now `a`) and `d` for `Recovering` (now `r`). It used `r` for a claim
-/// that followed a release. Later releases write none of the combinations of state and origin below, so their records
-/// are unchanged.
+/// That format has `s` instead of `a` for `AfterTakeover`, and `d` instead of `r` for `Recovering`. Its `r` marks a
+/// claim that followed a release. The current format has none of the combinations of state and origin below, so its
+/// records are unchanged.
 fn translate_origin(bytes: &[u8]) -> Option<Bytes> {
     /// The lowest floor (TTL minus lease) of a recovering claim, whose TTL is at least seven days and at least twice
-    /// its lease. An in-flight record with the origin `r` and a lower floor must therefore come from release 0.1.0.
+    /// its lease. An in-flight record with the origin `r` and a lower floor must therefore be in the first format.
     const MIN_RECOVERING_FLOOR: &[u8] = b"0000302399998";
 
     let mut record: [u8; UNFINISHED] = bytes.try_into().ok()?;

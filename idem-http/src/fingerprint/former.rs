@@ -1,4 +1,4 @@
-//! The fingerprint that release 0.1.1 stored. It is lossy, so it is only used to recognize that release's records.
+//! The former format of a request's fingerprint. It is lossy, so it is only used to recognize existing records.
 
 use http::request::Parts;
 use http::{HeaderValue, Method, Uri, header};

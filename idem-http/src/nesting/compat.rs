@@ -1,8 +1,8 @@
-//! Continues the requests that release 0.1.3 left unfinished. This module only applies if the inner layer is a
-//! [`Twin`].
+//! Continues the unfinished requests that are stored in the former format of nested layers. This module only applies
+//! if the inner layer is a [`Twin`].
 //!
-//! That release stored a twin's requests in the outer layer's record. A retry has to run there, because that record
-//! knows of the earlier attempt, and determines its downstream key.
+//! That format has a twin's requests in the outer layer's record. A retry has to run there, because that record knows
+//! of the earlier attempt, and determines its downstream key.
 
 use std::pin::{Pin, pin};
 use std::sync::atomic::Ordering::Relaxed;
