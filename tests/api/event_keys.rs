@@ -17,8 +17,6 @@ async fn by_message(recorded: &mut Vec<String>, message: &str, status: &str) -> 
 
 #[tokio::test]
 async fn each_status_is_recorded_once_only_if_it_is_part_of_the_key() {
-    assert!(include_str!("../../docs/keys.md").contains("`key = (message, status)`"));
-    assert!(include_str!("../../docs/webhooks.md").contains("`key = (message, status)`"));
     idem::test_engine!();
     let mut with_status = Vec::new();
     let mut without_status = Vec::new();

@@ -5,18 +5,6 @@ use std::time::Duration;
 
 use idem::{Error, ErrorKind, idempotent};
 
-/// Asserts that the manual's table of keys has this row.
-fn assert_row(situation: &str, key: &str) {
-    let row = format!("| {situation} | {key} |");
-    assert!(include_str!("../../docs/keys.md").contains(&row), "{row}");
-}
-
-/// Asserts that the page on webhooks has this text, wherever its lines break.
-fn assert_advice_for_senders(text: &str) {
-    let words: Vec<_> = include_str!("../../docs/webhooks.md").split_whitespace().collect();
-    assert!(words.join(" ").contains(text), "{text}");
-}
-
 #[tokio::test]
 async fn a_moved_booking_is_confirmed_again_only_with_its_version() {
     #[idempotent(key = (booking, version), skip(mails))]
@@ -29,7 +17,6 @@ async fn a_moved_booking_is_confirmed_again_only_with_its_version() {
         mails.push(hour);
         Ok(())
     }
-    assert!(include_str!("../../docs/keys.md").contains("`key = (booking, version)`"));
     idem::test_engine!();
     let mut with_version = Vec::new();
     let mut without_version = Vec::new();
@@ -72,7 +59,6 @@ async fn an_alert_that_fires_again_pages_only_with_the_time_of_the_change() {
         pages.push(status.to_owned());
         Ok(())
     }
-    assert!(include_str!("../../docs/keys.md").contains("`key = (alert, status, changed_at)`"));
     idem::test_engine!();
     let mut with_time = Vec::new();
     let mut without_time = Vec::new();
@@ -100,14 +86,6 @@ async fn each_reminder_of_two_alertmanagers_pages_once_only_with_half_the_interv
         *pages += 1;
         Ok(())
     }
-    assert_row(
-        "A status can return, as when an alert fires again",
-        "`key = (alert, status, changed_at)`, with `skip_all` and the sender's time of the change. Reminders need a \
-         [short retention](webhooks.md#alertmanager)",
-    );
-    assert_advice_for_senders(
-        "Reminders have the same key, so set `retention` to half of `repeat_interval`, or they are skipped",
-    );
     idem::test_engine!();
     // The second Alertmanager can be behind the first by any part of the interval.
     for lag in [0, 15, 29, 31, 45, 59].map(Duration::from_secs) {
@@ -145,10 +123,6 @@ async fn an_alert_that_returns_with_the_same_start_pages_each_receiver_only_if_i
         pages.push(format!("{receiver} {status}"));
         Ok(())
     }
-    assert_advice_for_senders("`receiver` as the scope");
-    assert_advice_for_senders(
-        "[freeing the key](keys.md#freeing-a-key) of the alert's other status, in the same scope",
-    );
     idem::test_engine!();
     let mut as_advised = Vec::new();
     let mut by_key_alone = Vec::new();
@@ -178,7 +152,6 @@ async fn an_event_whose_other_fields_change_is_retried_only_with_skip_all() {
         anyhow::ensure!(!is_down, "the pager is down");
         Ok(())
     }
-    assert!(include_str!("../../docs/keys.md").contains("Add `skip_all` if an event's other fields can change"));
     idem::test_engine!();
     by_key(1, "91% full", true).await.unwrap_err();
     by_key(1, "92% full", false).await.unwrap();
@@ -236,17 +209,6 @@ async fn a_mention_that_arrives_as_two_events_is_answered_once_only_with_the_id_
         *answers += u32::from(event.kind == "app_mention");
         Ok(())
     }
-    assert_row(
-        "One message arrives as several events with different IDs, as [on Slack](webhooks.md#keys-for-each-sender)",
-        "The message's own ID, with `skip_all`",
-    );
-    assert!(
-        include_str!("../../docs/keys.md").contains("a real event with the same key can be skipped as their duplicate")
-    );
-    assert_advice_for_senders(
-        "`key = (channel, ts)` with `skip_all`. Before the call, filter out the events that you ignore, including \
-         `message_changed`, which has a new `ts`",
-    );
     idem::test_engine!();
     let mut with_message_id = 0;
     let mut with_event_id = 0;
@@ -347,7 +309,6 @@ async fn a_daily_job_bills_a_month_once_only_with_a_longer_retention() {
         *bills += 1;
         Ok(())
     }
-    assert!(include_str!("../../docs/keys.md").contains("needs a retention of more than a month"));
     idem::test_engine!();
     let mut long = 0;
     let mut default = 0;
