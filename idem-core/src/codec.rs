@@ -49,7 +49,15 @@ use serde::de::DeserializeOwned;
 /// A result is lossy if it decodes as a different value. For example, a `#[serde(skip_deserializing)]` field becomes
 /// its default, and an untagged enum becomes the first variant that fits. idem serializes the decoded value and
 /// compares it with the original. If they differ, idem does not store the result, logs a warning, and counts it in
-/// [`LOSSY_RESULTS`](crate::metrics::LOSSY_RESULTS).
+/// [`LOSSY_RESULTS`](crate::metrics::LOSSY_RESULTS). It checks an error that [`keep`](crate::Errors::keep) selects in
+/// the same way.
+///
+/// | Cause | Remedy |
+/// |---|---|
+/// | A `#[serde(skip_deserializing)]` field, such as the `id` of a SeaORM model | Return a type that deserializes the field |
+/// | An untagged enum in which an earlier variant also fits | Tag the enum, or list the variant with more fields first |
+/// | An optional field with different names for serializing and deserializing | Add the serialized name as an `alias` |
+/// | A prost message that contains a map and is encoded as Base64 | Generate it with `btree_map` |
 ///
 /// The comparison takes longer if a result is lossy or has a random encoding, such as an encrypted field. A map of
 /// 250 KiB is then five times slower to store.
@@ -64,6 +72,7 @@ use serde::de::DeserializeOwned;
 /// The comparison does not detect:
 ///
 /// - data that `Serialize` omits or rounds, such as a `#[serde(skip)]` field, which is replayed as its default;
+/// - a secret that serializes as a mask, which is replayed as that mask;
 /// - a change in the order of elements, because sets and maps have no fixed order;
 /// - a string whose characters change places, such as a date that is written day first and read month first;
 /// - a change in a field whose encoding is random, such as an encrypted one;
@@ -71,8 +80,7 @@ use serde::de::DeserializeOwned;
 ///   do not wrap different structs.
 ///
 /// It also refuses a value that is equal but serializes differently, such as a `HashMap` that is first encoded as
-/// Base64, or a deadline that is written as the time that remains. For a prost message with a map, generate the code
-/// with `btree_map`.
+/// Base64, or a deadline that is written as the time that remains.
 ///
 /// The comparison calls `Serialize` once more on each value. If it finds a difference, as it does for every random
 /// encoding, it calls `Serialize` another two times on each.

@@ -129,6 +129,16 @@ impl Engine {
     /// # Ok(()) }
     /// ```
     ///
+    /// # Starting during an outage
+    ///
+    /// In `main`, `engine.ready().await?` ends the process if the store is down, so a service that restarts during an
+    /// outage receives nothing. If it should [run unprotected](crate::OnOutage::RunUnprotected) then, log that error
+    /// and continue. The engine connects once the store is back. On Postgres, also create the pool with `connect_lazy`,
+    /// and install the schema in a migration instead of at startup.
+    ///
+    /// Such a service also starts with a wrong password, and then every call fails, because that is not an outage.
+    /// Check its settings before each deploy, for example with `idem doctor`.
+    ///
     /// # Errors
     ///
     /// Returns [`NotReady`] with a one-line diagnosis. The engine remains usable, and calls succeed once the store

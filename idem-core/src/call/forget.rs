@@ -17,6 +17,10 @@ impl Call {
     /// there was nothing to forget. This looks the record up, and then does what
     /// [`Amending::forget`](crate::Amending::forget) does.
     ///
+    /// Give the operation the scope of the original call, or nothing is freed. The record of a call in a
+    /// [transaction](Self::run_in) is found only if the engine has a `PostgresStore`. For the HTTP layer's webhook
+    /// preset, get the key from `idem::http::webhook_key`.
+    ///
     /// The key's text stays in the store, in a tombstone, until the record would have expired.
     ///
     /// The next call derives the same [downstream key](crate::Attempt::downstream_key), so a mailer that deduplicates
