@@ -1,5 +1,5 @@
 //! A charge as a single request, for a provider without payment objects. See
-//! docs/payments.md. Copy `charge.rs` and `settle.rs`, and replace `services.rs`.
+//! `README.md`. Copy `charge.rs` and `settle.rs`, and replace `services.rs`.
 //!
 //! ```text
 //! cargo run --example single_charge    # always in memory

@@ -1,4 +1,4 @@
-//! A worker's client for the provider. It translates responses as `docs/payments.md` requires.
+//! A worker's client for the provider. It translates responses as `examples/checkout/README.md` requires.
 
 use std::io;
 use std::path::PathBuf;
