@@ -91,8 +91,8 @@ pub(super) fn assert_row(sender: &str, parts: &[&str]) {
     }
 }
 
-/// Returns the page's listing that begins with `start`.
-pub(super) fn listing(start: &str) -> &'static str {
-    let rest = &PAGE[PAGE.find(start).expect(start)..];
+/// Returns the listing of `page` that begins with `start`.
+pub(super) fn listing(page: &'static str, start: &str) -> &'static str {
+    let rest = &page[page.find(start).expect(start)..];
     rest.split_once("```").expect("the end of the listing").0
 }

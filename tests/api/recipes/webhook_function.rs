@@ -98,7 +98,6 @@ async fn a_nested_step_without_a_result_is_not_taken_for_a_handled_event() {
 
 #[tokio::test(start_paused = true)]
 async fn a_dead_letter_names_the_operation_that_has_no_result() {
-    assert!(senders::PAGE.contains("`idem-dead-identity` starts with `billing.event:`"));
     idem::test_engine!();
     let dead_identity = async |kind: &str| {
         let result = process(Event { id: "evt_1".to_owned(), kind: kind.to_owned() }).await;

@@ -91,7 +91,7 @@ async fn webhook(
 #[tokio::test]
 async fn twilios_events_are_handled_once_each() {
     senders::assert_row("Twilio", &["`MessageSid`", "`MessageStatus`", "`Form`", "(#when-the-sender-disconnects)"]);
-    let with_form = senders::listing("async fn webhook(").replace("Json", "Form");
+    let with_form = senders::listing(PAGE, "async fn webhook(").replace("Json", "Form");
     assert!(include_str!("webhook_senders.rs").contains(&with_form), "{with_form}");
     idem::test_engine!();
     let app = Router::new().route(PATH, post(webhook)).layer(Extension(User { id: 7 })).with_state(TaskTracker::new());

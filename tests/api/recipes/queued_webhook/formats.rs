@@ -1,4 +1,4 @@
-//! Real senders on the queued recipe, with the handler that the page adds for an ID in a header or for a form.
+//! Real senders on the queued recipe, with the handler that its README adds for an ID in a header or for a form.
 
 use std::cell::RefCell;
 
@@ -61,7 +61,7 @@ async fn an_id_in_the_body_needs_no_change() {
 
 #[tokio::test]
 async fn an_id_in_a_header_is_queued_with_its_body() {
-    let listing = senders::listing("async fn receive_with_id(");
+    let listing = senders::listing(include_str!("../../../../examples/recipes/README.md"), "async fn receive_with_id(");
     assert!(include_str!("formats.rs").contains(listing), "{listing}");
     assert_eq!(queue(post(receive_with_id), senders::github()).await[2]["body"]["action"], "closed");
 }
