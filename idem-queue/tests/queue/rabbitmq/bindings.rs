@@ -98,7 +98,7 @@ async fn a_user_who_cannot_declare_a_deleted_queue_is_told_so() {
 }
 
 #[tokio::test]
-async fn the_manuals_policy_routes_a_retry_that_exceeds_the_delivery_limit() {
+async fn the_documented_policy_routes_a_retry_that_exceeds_the_delivery_limit() {
     let broker = Rabbit::connect(&SERVER.url(), "payments").await;
     let mut arguments = FieldTable::default();
     arguments.insert("x-queue-type".into(), AMQPValue::LongString("quorum".into()));
@@ -107,7 +107,8 @@ async fn the_manuals_policy_routes_a_retry_that_exceeds_the_delivery_limit() {
     broker.declare_classic(".failed", FieldTable::default()).await;
     broker.bind("", "payment.created").await;
     broker.bind(".failed", "failed").await;
-    let command = include_str!("../../../../docs/queues.md").lines().find_map(|line| line.strip_prefix("rabbitmqctl "));
+    let command =
+        include_str!("../../../src/rabbitmq.rs").lines().find_map(|line| line.strip_prefix("/// rabbitmqctl "));
     SERVER.control(&command.unwrap().split(' ').map(|word| word.trim_matches('\'')).collect::<Vec<_>>()).unwrap();
 
     let publisher = RabbitMqPublisher::connect(dial(&SERVER.url()), "amq.direct").await.unwrap();
