@@ -21,7 +21,7 @@ fn store(client: &redis::Client) -> anyhow::Result<RedisStore> {
 fn the_manual_shows_this_listing() {
     let (_, rest) = include_str!("pool.rs").split_once("\n\n").unwrap();
     let (listing, _) = rest.split_once("\n#[test]").unwrap();
-    assert!(include_str!("../../../docs/recipes.md").contains(listing), "{listing}");
+    assert!(include_str!("../../../docs/operating-redis.md").contains(listing), "{listing}");
 }
 
 #[tokio::test]
