@@ -37,6 +37,8 @@ const READY_WAIT: Duration = Duration::from_secs(9);
 /// with [`Durability::Replicated`] is a configuration error.
 ///
 /// One flush can take seconds, so the default [`store_timeout`](idem_core::EngineBuilder::store_timeout) is ten seconds.
+/// It must be at least ten times the duration of a commit, for each busy process. idem logs a warning if commits are
+/// too slow for it.
 ///
 /// Requests run on the store's own thread, where up to 64 share a commit, and never block the runtime. A paused tokio
 /// clock skips ahead while that thread works, which makes requests time out. Use the in-memory store in such tests.
@@ -52,13 +54,34 @@ const READY_WAIT: Duration = Duration::from_secs(9);
 /// | The file is damaged | Fail with `Config` if their commit touches the damaged part | Replay if their record can be read |
 /// | The file was replaced, or has a newer format | Fail with `Config` | The same |
 ///
-/// Each insert also deletes expired records, so one record that is both damaged and expired makes every new call fail.
+/// idem never repairs or recreates a damaged file. Each insert also deletes expired records, so one record that is both
+/// damaged and expired makes every new call fail.
 ///
 /// A call whose body finishes meanwhile behaves as in any outage. It retries its write for up to a lease before it
 /// returns, and then continues in the background.
 ///
 /// [`Engine::ready`](idem_core::Engine::ready) commits a small write, so it detects these situations unless they affect
 /// only large results or other parts of the file. It waits up to nine seconds for a lock.
+///
+/// # WAL mode
+///
+/// idem does not use WAL mode, so each commit takes several flushes instead of one.
+///
+/// If a tool such as Litestream needs the mode, stop the service after its first start, and run
+/// `PRAGMA journal_mode = WAL` on the file. Repeat that after a restore. Erased results then stay in `idem.db-wal`
+/// until they are overwritten. SQLite before 3.51.3 (rusqlite 0.39) also has a rare bug that can corrupt a file in this
+/// mode, so `Engine::preflight` warns about it.
+///
+/// # Linking
+///
+/// The store shares one SQLite library with any other driver in the program.
+///
+/// - A driver that is too old for idem's range of rusqlite conflicts with both `sqlite-bundled` and `sqlite-system`, so
+///   upgrade it first.
+/// - A recent rusqlite needs a recent library, such as 3.45.3 for rusqlite 0.44. If linking with `sqlite-system` fails
+///   for an undefined `sqlite3_` symbol, run `cargo update rusqlite --precise 0.40.2`, which needs 3.34.1.
+/// - rusqlite 0.41 and later need Rust 1.89. On 1.88, run `cargo update rusqlite --precise 0.40.2` if cargo has
+///   selected one of them.
 #[derive(Debug)]
 pub struct SqliteStore {
     path: PathBuf,
