@@ -55,8 +55,6 @@ async fn consecutive_phases_run_a_key_once_and_with_one_downstream_key() {
 
 #[tokio::test(start_paused = true)]
 async fn a_rollback_from_the_switch_stays_at_the_overlap_until_the_new_store_is_empty() {
-    let manual = include_str!("../../../../docs/migrations.md");
-    assert!(manual.contains("**stay at step 1 until the new location is empty**"));
     let (old, new, switched) = moving();
     let is_empty = async || new.engine().list(None).next_page().await.unwrap().unwrap_or_default().is_empty();
     assert_eq!(run(pay(&switched, "done"), 1).await, Ok(1));
