@@ -9,7 +9,7 @@ use crate::cargo::Outcome;
 use crate::error::Error;
 use crate::setup;
 
-/// Checks the front page, the attribute and the manual. `root` is the directory of the crate's front page.
+/// Checks the front page, the attribute, `idem::store` and the manual. `root` is the directory of the front page.
 pub(crate) fn check(root: &Path) -> Result<Outcome, Error> {
     setup::chromium()?;
     let dead = dead_links(root).map_err(|source| Error::Run { program: "the check of the links".into(), source })?;
@@ -17,7 +17,7 @@ pub(crate) fn check(root: &Path) -> Result<Outcome, Error> {
 }
 
 fn dead_links(root: &Path) -> io::Result<Vec<String>> {
-    let mut pages = vec![root.join("index.html"), root.join("attr.idempotent.html")];
+    let mut pages = vec![root.join("index.html"), root.join("attr.idempotent.html"), root.join("store/index.html")];
     for entry in fs::read_dir(root.join("manual"))? {
         let path = entry?.path();
         if path.is_dir() {
