@@ -285,7 +285,7 @@ fn as_amendment(reply: ResolveReply, fence: Fence) -> AmendReply {
     }
 }
 
-/// Returns whether `operation` is a name that the HTTP layer generates.
+/// Returns whether `operation` has the form of an HTTP layer's name: `http`, or a method and a route.
 fn is_route(operation: &str) -> bool {
     operation == "http" || matches!(operation.split_once('/'), Some(("POST" | "PUT" | "PATCH" | "DELETE" | "GET", _)))
 }

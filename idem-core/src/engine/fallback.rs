@@ -157,8 +157,9 @@ impl Fallback {
     /// Looks for the key text and fingerprints of idem 0.1.0.
     ///
     /// That release could encode different keys as the same text, so only records claimed before `upgraded_at` are
-    /// used. Choose a fixed time shortly after its last process stopped. Calls whose encoding did not change send no
-    /// additional request. That release cannot run beside a later one, so stop all of its processes first.
+    /// used. That release cannot run beside a later one, so stop all of its processes first. Give every new process the
+    /// same fixed time shortly after that, with a margin for clock skew. Calls whose encoding did not change send no
+    /// additional request.
     ///
     /// Without this fallback, the body runs again for:
     ///
