@@ -67,6 +67,30 @@ const READY_TIMEOUT: Duration = Duration::from_secs(10);
 ///
 /// There is no batch API. Run the calls concurrently, for example with `join_all`, and the Redis store pipelines their
 /// commands automatically.
+///
+/// # Snapshots and frozen processes
+///
+/// Some hosts start each instance from a snapshot, as AWS Lambda SnapStart does, or freeze the process between
+/// requests.
+///
+/// - **Take the snapshot while no call is running.** Each clone would continue that call as its owner. It is safe to
+///   build the engine and call `ready` first, because each later claim gets a token of its own. idem replaces the
+///   connections that did not survive, which can delay the first calls. If you call `ready` again after the restore,
+///   retry it once, because it can time out on such a connection. Create queue consumers after the restore, because a
+///   Redis Streams consumer gets its name when it is created.
+/// - Finish every call before you respond. A frozen process renews no lease, so a `detach`ed call that outlives its
+///   request looks crashed.
+/// - Wait for deferred writes after a store error or a cancelled call. Until they are sent, a result is missing, or an
+///   unused claim holds its key. [`shutdown`](Self::shutdown) waits for them, but the engine then refuses new calls,
+///   and an installed one cannot be replaced. On such a host, pass the engine to each request with
+///   [`with_engine`](crate::with_engine), and build a new one after a shutdown. An HTTP layer keeps its engine, so
+///   rebuild the router too. A result whose write is deferred has [`is_recorded`](crate::Outcome::is_recorded) set to
+///   `false`.
+/// - Give `at_most_once` a way to recover. A frozen process cannot retry a write in the background. If the store is
+///   briefly down when the body returns a `reject` error, the key is not released, and looks crashed. Add
+///   [`recover`](crate::Call::recover).
+/// - Call `fork` before you start a runtime or open a store. The child would share its parent's sockets, and lack the
+///   threads that renew leases and serve SQLite.
 #[derive(Clone)]
 pub struct Engine(Arc<Inner>);
 
@@ -177,8 +201,7 @@ impl Engine {
     /// A running call can still make nested calls, including `detach`ed ones. A call from a task that its body spawns
     /// counts as new. If your handlers spawn tasks that make calls, wait for those tasks first.
     ///
-    /// Call this while the runtimes that run the calls are still alive. On actix-web, whose workers have runtimes of
-    /// their own, call it inside `HttpServer::shutdown_signal`, and not after the server has returned.
+    /// Call this while the runtimes that run the calls are still alive.
     ///
     /// Remaining calls are not cancelled. If the process exits before they finish, they are treated as crashed once
     /// their leases expire. That includes calls that have returned, but whose outcome the store has not accepted yet.
@@ -193,6 +216,35 @@ impl Engine {
     /// }
     /// # }
     /// ```
+    ///
+    /// # Servers with their own runtimes
+    ///
+    /// Calls and tasks end with their runtime, so a server that ends its workers' runtimes must stop last. On
+    /// actix-web, call this inside `HttpServer::shutdown_signal`, and not after the server has returned.
+    ///
+    /// On any other such server, turn off its own signal handling. On the signal, wait for your consumers and tasks,
+    /// shut down the engine, and then stop the server yourself. The two rules for actix-web's handlers, on the
+    /// Production page of the manual, apply too.
+    ///
+    /// # Rocket
+    ///
+    /// Use `#[rocket::main]`, because `#[launch]` has no place for `Engine::shutdown`, and a shutdown fairing runs
+    /// before the handlers have finished. `launch` returns an error if a handler is still running six seconds after the
+    /// signal, so **`launch().await?` would skip the shutdown**. Return its result afterwards. Raise `shutdown.grace`
+    /// above your longest request, or a slow handler's next call fails with `ShutDown`.
+    ///
+    /// Rocket installs its logger in `rocket::build()`, and shows idem's warnings only if you enable tracing's `log`
+    /// feature.
+    ///
+    /// # Loco
+    ///
+    /// Call `idem::install` before `cli::main`, and `Engine::shutdown` after it has returned. **Don't use the
+    /// `on_shutdown` hook**, because it runs before the handlers and workers have stopped. Call `Engine::ready` in
+    /// `before_run`. In `main`, it would precede the logger, and make `--help` fail without Redis. Get the engine with
+    /// `Engine::try_current`, because Loco's tests run that hook without `main`.
+    ///
+    /// Loco's log filter hides idem's warnings, so set `override_filter` to `idem=warn` plus every target that you log,
+    /// including defaults such as `loco_rs` and `tower_http`.
     pub async fn shutdown(&self, limit: Duration) -> usize {
         self.0.running.close();
         // A timeout is not an error here. Whatever is still running is counted below.

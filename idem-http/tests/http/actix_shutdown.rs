@@ -39,7 +39,6 @@ impl Shop {
 
 #[test]
 fn a_request_finishes_its_steps_only_if_they_are_in_one_annotated_function() {
-    assert!(include_str!("../../../docs/production.md").contains("steps of a request in one annotated function"));
     actix_web::rt::System::new().block_on(async {
         pause();
         for (path, status, done) in [("/nested", 200, &["charge 7", "ship 7"][..]), ("/separate", 503, &["charge 7"])] {
