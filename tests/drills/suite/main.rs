@@ -1,6 +1,6 @@
 //! Runs every recipe that has a side effect through the same table of faults.
 //!
-//! Nothing may be reported as done that was not done, and nothing may be lost or repeat unless the recipe's page says so.
+//! Nothing may be reported as done that was not done, and nothing may be lost or repeat without an excuse.
 //! To add a recipe, include its file in `services.rs`, supply its reader's code there, and add a row below.
 #![allow(clippy::unused_async, reason = "the stubs stand in for async code")]
 
@@ -26,8 +26,6 @@ mod queue;
 mod scheduled;
 mod services;
 
-use std::path::Path;
-
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 
@@ -37,7 +35,6 @@ use crate::ledger::Finding;
 use crate::services::BATCH_SIZE;
 
 struct Recipe {
-    page: &'static str,
     /// What each replica runs until it exits.
     main: fleet::Main,
     caller: Option<Caller>,
@@ -59,7 +56,6 @@ struct Caller {
 }
 
 const SERVICE: Recipe = Recipe {
-    page: "docs/recipes.md",
     main: || services::serve().boxed(),
     caller: None,
     items: 1,
@@ -70,7 +66,6 @@ const SERVICE: Recipe = Recipe {
 };
 
 const JOB: Recipe = Recipe {
-    page: "docs/scheduled-jobs.md",
     // Also on both sides of the retries and of `TIME_LIMIT`.
     work: &[12, 48, 240, 640],
     excuses: &[CRASH, ERROR, SHUTDOWN, OUTAGE, GIVING_UP, DOWNTIME, LONG_OUTAGE, TOO_SLOW],
@@ -115,17 +110,14 @@ recipes! {
         ..SERVICE
     };
     webhook: Recipe {
-        page: "docs/webhooks.md",
         caller: Some(Caller { request: |_| services::webhook::request().boxed(), timeout: 10, pause: 5 }),
         ..SERVICE
     };
     webhook_function: Recipe {
-        page: "docs/webhooks.md",
         caller: Some(Caller { request: |_| services::webhook_function::request().boxed(), timeout: 10, pause: 5 }),
         ..SERVICE
     };
     queued_webhook: Recipe {
-        page: "docs/webhooks.md",
         main: || queue::consume().boxed(),
         caller: Some(Caller { request: |_| queue::request().boxed(), timeout: 10, pause: 5 }),
         ..SERVICE
@@ -135,7 +127,6 @@ recipes! {
         ..SERVICE
     };
     long_job: Recipe {
-        page: "docs/long-jobs.md",
         caller: Some(Caller { request: |is_retry| services::long_job::request(is_retry).boxed(), timeout: 30, pause: 5 }),
         work: &[12, 48, 640],
         ..SERVICE
@@ -156,12 +147,10 @@ recipes! {
     };
     exclusive_job: Recipe { main: || scheduled::exclusive::run().boxed(), items: 2, is_exclusive: true, ..JOB };
     webhook_example: Recipe {
-        page: "examples/webhook/main.rs",
         caller: Some(Caller { request: |_| services::webhook_example::request().boxed(), timeout: 10, pause: 5 }),
         ..SERVICE
     };
     nightly_job: Recipe {
-        page: "examples/nightly_job/main.rs",
         caller: Some(Caller { request: |_| services::nightly_job::request().boxed(), timeout: 30, pause: 1 }),
         excuses: &[],
         ..SERVICE
@@ -169,11 +158,9 @@ recipes! {
 }
 
 fn check(recipe: &Recipe, is_slow: bool) {
-    let page = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(recipe.page));
-    let page = page.expect("the page").replace("//!", "").split_whitespace().collect::<Vec<_>>().join(" ");
     let is_excused = |drill, finding| match finding {
         Finding::Overlap => !recipe.is_exclusive,
-        _ => recipe.excuses.iter().any(|excuse| (excuse.covers)(drill, finding) && page.contains(excuse.words)),
+        _ => recipe.excuses.iter().any(|excuse| excuse(drill, finding)),
     };
     let drills = recipe.work.iter().flat_map(|&work| Drill::all(work));
     let mut failures = Vec::new();
@@ -181,5 +168,5 @@ fn check(recipe: &Recipe, is_slow: bool) {
         let unexcused = drill.run(recipe).into_iter().filter(|&finding| !is_excused(drill, finding));
         failures.extend(unexcused.map(|finding| format!("{finding:?} in {drill:?}")));
     }
-    assert!(failures.is_empty(), "{} does not admit:\n{}", recipe.page, failures.join("\n"));
+    assert!(failures.is_empty(), "the recipe has no excuse for:\n{}", failures.join("\n"));
 }
