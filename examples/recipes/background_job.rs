@@ -1,4 +1,4 @@
-// A background job. See docs/recipes.md.
+// A background job. See docs/jobs.md.
 // Run it with `cargo run --example recipes --features axum,redis-streams background_job`.
 
 use std::time::Duration;

@@ -1,4 +1,4 @@
-// A batch worker. See docs/recipes.md.
+// A batch worker. See docs/jobs.md.
 // Run it with `cargo run --example recipes --features axum,redis-streams batch`.
 
 use futures_util::{StreamExt as _, stream};

@@ -1,4 +1,4 @@
-// A long job with a status endpoint. See docs/long-jobs.md.
+// A long job with a status endpoint. See docs/jobs.md.
 // Run it with `cargo run --example recipes --features axum,redis-streams long_job`.
 
 use axum::{Extension, Json, Router, extract::Path, http::StatusCode, routing::post};

@@ -1,4 +1,4 @@
-// A cron job on several replicas. See docs/scheduled-jobs.md, and `main.rs` to run it.
+// A cron job on several replicas. See docs/jobs.md, and `main.rs` to run it.
 
 use std::sync::LazyLock;
 use std::time::Duration;

@@ -4,9 +4,9 @@
 //! REDIS_URL=redis://127.0.0.1:6379 cargo run --example scheduled_job --features chrono
 //! ```
 //!
-//! `job.rs` is the program to copy, and `variants/` has the additions that docs/scheduled-jobs.md describes. The job runs
-//! at 02:30 UTC. To watch it now, change its schedule to `"0 * * * * *"`. It then catches up on the last 70 minutes, and
-//! runs once a minute. It prints nothing until a tick is due, even if Redis is unreachable.
+//! `job.rs` is the program to copy, and `variants/` has the additions that `README.md` describes. The job runs at 02:30
+//! UTC. To watch it now, change its schedule to `"0 * * * * *"`. It then catches up on the last 70 minutes, and runs
+//! once a minute. It prints nothing until a tick is due, even if Redis is unreachable.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "an example shows what happened")]
 
 include!("job.rs");

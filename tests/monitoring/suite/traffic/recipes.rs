@@ -57,8 +57,10 @@ impl Traffic {
         self
     }
 
-    /// Checks that the recipe's `text` names each alert that its reader should expect.
-    fn explained_in(self, text: &str) -> Self {
+    /// Checks that the page on jobs names each alert that its reader should expect.
+    fn explained(self) -> Self {
+        let page = include_str!("../../../../docs/jobs.md");
+        let text = page.split("\n## ").find(|section| section.starts_with("Alerts")).expect("the section");
         for (alert, _) in self.in_first_hour.iter().chain(&self.later) {
             assert!(text.contains(&format!("`{alert}`")), "the recipe of {} does not name {alert}", self.name);
         }
@@ -66,20 +68,14 @@ impl Traffic {
     }
 }
 
-fn section<'a>(page: &'a str, heading: &str) -> &'a str {
-    page.split("\n## ").find(|section| section.starts_with(heading)).expect("the section")
-}
-
 fn services() -> Vec<Traffic> {
-    let batch_worker = section(include_str!("../../../../docs/recipes.md"), "A batch worker");
-    let long_jobs = include_str!("../../../../docs/long-jobs.md");
     let stuck = ("IdemCallStuck", "exports.build");
     let rarely_long = async |minute| long_job::traffic(minute, if minute == 720 { "orders" } else { "small" }).await;
     vec![
         Traffic::new("overlapping batches", || Day::of(async |minute| batch::traffic(minute, 10).await)),
         Traffic::new("batches of new items", || Day::of(async |minute| batch::traffic(minute, 0).await))
             .fires_later(("IdemDuplicatesZero", "invoices.send"))
-            .explained_in(batch_worker),
+            .explained(),
         Traffic::new("background job", || Day::of(background_job::traffic)),
         Traffic::new("form", || Day::of(form::traffic)),
         Traffic::new("webhook", || Day::of(webhook::traffic)),
@@ -87,8 +83,8 @@ fn services() -> Vec<Traffic> {
         Traffic::new("queued webhook", || Day::repeating(async |scrape| queued_webhook::traffic(scrape).await)),
         Traffic::new("long exports", || Day::of(async |minute| long_job::traffic(minute, "orders").await))
             .fires_in_first_hour(stuck)
-            .explained_in(long_jobs),
-        Traffic::new("one long export", move || Day::of(rarely_long)).fires_later(stuck).explained_in(long_jobs),
+            .explained(),
+        Traffic::new("one long export", move || Day::of(rarely_long)).fires_later(stuck).explained(),
         Traffic::new("tool call", || Day::of(tool_call::traffic)),
         Traffic::new("encrypted result", || Day::of(encrypted::traffic)),
         Traffic::new("replaced deduplication", || Day::of(replacing::traffic)),
@@ -98,7 +94,6 @@ fn services() -> Vec<Traffic> {
 fn scheduled_jobs() -> Vec<Traffic> {
     const SHORT: Duration = Duration::from_millis(200);
     const LONG: Duration = Duration::from_secs(8 * 60);
-    let alerts = section(include_str!("../../../../docs/scheduled-jobs.md"), "Alerts");
     let stuck = ("IdemCallStuck", "reports.daily");
     let outer = ("IdemDuplicatesZero", "reports.daily");
     let inner = ("IdemDuplicatesZero", "reports.resource");
@@ -117,7 +112,7 @@ fn scheduled_jobs() -> Vec<Traffic> {
         Traffic::new("inner key, 3 replicas", || steady(EveryMinuteAlone, 3, SHORT)).fires_later(inner),
         Traffic::new("inner key, deploy", || rolling_deploy(EveryMinuteAlone, SHORT)).fires_later(inner),
     ];
-    jobs.into_iter().map(|job| job.explained_in(alerts)).collect()
+    jobs.into_iter().map(Traffic::explained).collect()
 }
 
 /// Shows that the test can fail. Without `wait`, the second replica conflicts on every tick, and replays nothing.
