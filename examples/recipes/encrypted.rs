@@ -1,5 +1,32 @@
-// An encrypted result. See docs/encrypted-results.md.
+// An encrypted result. See docs/recipes.md.
 // Run it with `cargo run --example recipes --features axum,redis-streams encrypted`.
+//
+// This needs `ring = "0.17"`, and `serde` with the `derive` feature. Serde passes no
+// context, so write a function `keyring()` that returns a `&'static Keyring`. Load it at
+// startup from your secrets manager, with the same random keys in every instance.
+//
+// Each record names its key, so you can rotate keys in a rolling deploy. With random
+// nonces, AES-GCM is safe for about four billion results per key, so rotate well before
+// that. Finish each step on every instance before you start the next:
+//
+// 1. Add the new key under a new ID.
+// 2. Make it `current`.
+// 3. Wait for the longest retention, and then remove the old key.
+//
+// If a record's key is missing or its ciphertext was altered, duplicates fail with
+// `Undecodable`. If the current key is missing, the first caller still receives its
+// value, and duplicates fail with `ResultNotKept`. The body does not run again in either
+// case.
+//
+// The wrapper has these limits:
+//
+// - Keys, scopes, fingerprints, `keep` errors, dead letters and outbox rows stay as they
+//   are, and the ciphertext reveals the value's length.
+// - The ciphertext is not bound to its record, so anyone with write access to the store
+//   can copy it to another key, and have it replayed there.
+// - JSON writes each byte of the ciphertext as a number, which takes about 3.6 times the
+//   space, so encode large values as Base64.
+// - `idem show --result` prints the ciphertext.
 
 use std::collections::HashMap;
 
