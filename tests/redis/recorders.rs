@@ -96,8 +96,8 @@ async fn every_documented_outcome_starts_at_zero() {
     let recorder = exporter().build_recorder();
     let _guard = metrics_025::set_default_local_recorder(&recorder);
     pay(&Engine::in_memory(), "pay", 1).await.expect("paid");
-    let page = include_str!("../../docs/observability.md");
-    let table = page.split("### ").find(|section| section.starts_with("Outcomes")).expect("the section");
+    let page = include_str!("../../idem-core/src/metrics.md");
+    let table = page.split("\n# ").find(|section| section.starts_with("Outcomes")).expect("the section");
     let cells = table.lines().filter_map(|row| row.strip_prefix("| ")?.split(" |").next());
     let outcomes: Vec<_> = cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).collect();
     assert!(outcomes.contains(&"panicked"));

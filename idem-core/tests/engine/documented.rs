@@ -1,10 +1,10 @@
-//! Checks that `docs/observability.md` matches the metrics and outcomes in the code.
+//! Checks that the rustdoc of `metrics` matches the metrics and outcomes in the code.
 
 use idem_core::metrics::ALL;
 
 use crate::support::outcomes;
 
-const PAGE: &str = include_str!("../../../docs/observability.md");
+const PAGE: &str = include_str!("../../src/metrics.md");
 
 fn rows() -> impl Iterator<Item = Vec<&'static str>> {
     PAGE.lines()

@@ -32,8 +32,8 @@ fn panels_are_wide_enough_to_read_and_do_not_overlap() {
 
 #[test]
 fn every_documented_outcome_has_its_own_color() {
-    let page = include_str!("../../../../docs/observability.md");
-    let section = page.split("\n### ").find(|section| section.starts_with("Outcomes")).unwrap();
+    let page = include_str!("../../../../idem-core/src/metrics.md");
+    let section = page.split("\n# ").find(|section| section.starts_with("Outcomes")).unwrap();
     let cells = section.lines().filter_map(|line| line.split('|').nth(1));
     let outcomes: BTreeSet<_> = cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).collect();
 
