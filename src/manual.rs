@@ -23,7 +23,7 @@ macro_rules! page {
     };
 }
 
-// The guide, in reading order
+// Basics, in reading order
 page!(getting_started, "getting-started.md", features: ["axum"]);
 page!(concepts, "concepts.md", images: [
     "diagrams/states.svg", "diagrams/replay.svg", "diagrams/conflict.svg", "diagrams/takeover.svg"
@@ -31,27 +31,28 @@ page!(concepts, "concepts.md", images: [
 page!(keys, "keys.md");
 page!(errors, "errors.md");
 page!(recovery, "recovery.md");
-page!(payments, "payments.md");
-page!(recipes, "recipes.md");
-page!(webhooks, "webhooks.md");
-page!(scheduled_jobs, "scheduled-jobs.md");
+page!(configuration, "configuration.md");
+
+// Integrations
 page!(http, "http.md", features: ["axum"]);
+page!(webhooks, "webhooks.md");
+page!(queues, "queues.md", features: ["outbox", "redis-streams"]);
+page!(operating_redis, "operating-redis.md", features: ["redis-credentials"]);
 page!(postgres, "postgres.md", features: ["postgres"]);
 page!(sqlite, "sqlite.md", features: ["sqlite-bundled"]);
-page!(queues, "queues.md", features: ["outbox", "redis-streams"]);
+
+// Tasks
+page!(payments, "payments.md");
+page!(jobs, "jobs.md");
+page!(recipes, "recipes.md");
+
+// Running a service
 page!(testing, "testing.md", features: ["axum", "postgres", "testing"]);
 page!(production, "production.md");
-page!(migrations, "migrations.md");
-
-// The reference
-page!(configuration, "configuration.md");
-page!(guarantees, "guarantees.md");
-page!(operating_redis, "operating-redis.md", features: ["redis-credentials"]);
 page!(observability, "observability.md");
+page!(migrations, "migrations.md");
 page!(cli, "cli.md");
-page!(performance, "performance.md", images: ["diagrams/first-calls.svg"]);
-page!(custom_stores, "custom-stores.md", features: ["conformance"]);
 
-// The longer recipes
-page!(long_jobs, "long-jobs.md");
-page!(encrypted_results, "encrypted-results.md");
+// Reference
+page!(guarantees, "guarantees.md");
+page!(performance, "performance.md", images: ["diagrams/first-calls.svg"]);

@@ -185,17 +185,28 @@ fn listings(page: &str) -> Vec<String> {
     text.split("```rust,ignore\n").skip(1).filter_map(|rest| rest.split("```").next()).map(str::to_owned).collect()
 }
 
+/// The pages that quote examples, and the directories of those examples.
+const QUOTING: [(&str, &[&str]); 8] = [
+    ("docs/jobs.md", &["recipes", "scheduled_job"]),
+    ("docs/payments.md", &["checkout"]),
+    ("docs/recipes.md", &["recipes"]),
+    ("docs/webhooks.md", &["recipes"]),
+    ("examples/checkout/README.md", &["checkout"]),
+    ("examples/recipes/README.md", &["recipes"]),
+    ("examples/scheduled_job/README.md", &["scheduled_job"]),
+    ("examples/single_charge/README.md", &["single_charge"]),
+];
+
 #[test]
 fn the_pages_of_the_recipes_quote_their_examples() {
     let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples");
-    for (page, directories) in [
-        ("docs/payments.md", &["checkout", "single_charge"][..]),
-        ("examples/checkout/README.md", &["checkout"]),
-        ("docs/scheduled-jobs.md", &["scheduled_job"]),
-    ] {
+    for (page, directories) in QUOTING {
         let paths = directories.iter().flat_map(|directory| files(&examples.join(directory), "rs"));
         let sources: Vec<_> = paths.map(|path| normalized(&read(path))).collect();
-        let listings = listings(page);
+        let mut listings = listings(page);
+        // `never_retried::disconnects` and `recipes::queued_webhook::formats` have the originals of these listings.
+        listings
+            .retain(|code| !code.starts_with("async fn webhook(") && !code.starts_with("async fn receive_with_id("));
         assert!(!listings.is_empty(), "{page} has no listing");
         // A listing can quote several functions, which blank lines separate.
         for quote in listings.iter().flat_map(|listing| listing.split("\n\n")) {
@@ -208,15 +219,10 @@ fn the_pages_of_the_recipes_quote_their_examples() {
 #[test]
 fn the_short_recipes_and_the_scheduled_job_are_quoted_whole() {
     let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples");
-    let pages = ["recipes", "webhooks", "long-jobs", "encrypted-results"];
-    let mut quotes = pages.map(|name| listings(&format!("docs/{name}.md"))).concat();
-    // `never_retried::disconnects` and `recipes::queued_webhook::formats` have the originals of these listings.
-    quotes.retain(|quote| !quote.starts_with("async fn webhook(") && !quote.starts_with("async fn receive_with_id("));
+    let quotes = QUOTING.map(|(page, _)| listings(page)).concat();
     let mut paths = files(&examples.join("recipes"), "rs");
-    paths.retain(|path| !path.ends_with("main.rs"));
-    assert_eq!(quotes.len(), paths.len(), "each listing needs one file in examples/recipes");
-
-    quotes.extend(listings("docs/scheduled-jobs.md"));
+    // The manual shows a part of the two long recipes, and tells its reader to copy their files.
+    paths.retain(|path| !["main.rs", "encrypted.rs", "long_job.rs"].iter().any(|name| path.ends_with(name)));
     paths.extend(["job.rs", "variants/exclusive.rs"].map(|file| examples.join("scheduled_job").join(file)));
     for path in paths {
         let source = normalized(&read(&path));

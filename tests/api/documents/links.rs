@@ -40,7 +40,9 @@ fn documents(path: &Path, url: &str) -> bool {
     }
     let parts: Vec<_> = page.split(['/', '.']).collect();
     let has_item = match parts[..] {
-        [.., module, "index", "html"] => path.ends_with(format!("idem-{module}/src/lib.rs")),
+        [.., module, "index", "html"] => {
+            path.ends_with(format!("idem-{module}/src/lib.rs")) || path.file_stem().is_some_and(|stem| stem == module)
+        }
         [.., "constant", name, "html"] => declares("const", name),
         [.., kind, name, "html"] => declares(kind, name),
         _ => false,
