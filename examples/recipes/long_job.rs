@@ -28,22 +28,13 @@ fn exports() -> Router {
     skip(started),
     retention = "7d",
 )]
-async fn export(
-    tenant: u64,
-    key: String,
-    query: String,
-    started: oneshot::Sender<()>,
-) -> anyhow::Result<String> {
+async fn export(tenant: u64, key: String, query: String, started: oneshot::Sender<()>) -> anyhow::Result<String> {
     let _ = started.send(()); // the client may have disconnected
     let object = build_export(tenant, &query).await; // your code, which returns its name
     object.inspect_err(|error| eprintln!("export {key:?} failed: {error}"))
 }
 
-async fn start(
-    Extension(Tenant(tenant)): Extension<Tenant>,
-    Path(key): Path<String>,
-    query: String,
-) -> StatusCode {
+async fn start(Extension(Tenant(tenant)): Extension<Tenant>, Path(key): Path<String>, query: String) -> StatusCode {
     let (started, has_started) = oneshot::channel();
     let call = tokio::spawn(export(tenant, key, query, started));
     if has_started.await.is_ok() {
