@@ -102,6 +102,34 @@ async fn no_wrapper_makes_a_clients_key_a_whole_key() {
 }
 
 #[tokio::test]
+async fn a_constant_does_not_separate_tenants() {
+    const PREFIX: &str = "invoice";
+
+    #[idempotent(name = "literal", key = ("invoice", 2, key))]
+    async fn literal(key: ClientKey) -> Result<u32, Error> {
+        Ok(run())
+    }
+
+    #[idempotent(name = "constant", key = (PREFIX, (request.0, "v2")), skip_all)]
+    async fn constant(request: Wrapped) -> Result<u32, Error> {
+        Ok(run())
+    }
+
+    #[idempotent(name = "prefixed", key = (tenant, PREFIX, key))]
+    async fn prefixed(tenant: &str, key: ClientKey) -> Result<u32, Error> {
+        Ok(run())
+    }
+
+    idem::test_engine!();
+    assert_eq!(literal(key("1")).await.unwrap_err().kind(), ErrorKind::Config);
+    assert_eq!(constant(Wrapped(key("1"))).await.unwrap_err().kind(), ErrorKind::Config);
+    assert_eq!((prefixed("acme", key("1")).await, prefixed("globex", key("1")).await), (Ok(1), Ok(2)));
+    // The record is the one that a plain tuple has.
+    let plain = Engine::current().operation("prefixed").key(&("acme", PREFIX, "1"));
+    assert_eq!(plain.run(async |_| Ok::<_, Error>(run())).await, Ok(1));
+}
+
+#[tokio::test]
 async fn a_scope_or_another_part_separates_tenants() {
     idem::test_engine!();
     for _ in 0..2 {
