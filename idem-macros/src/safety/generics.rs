@@ -15,7 +15,7 @@ pub(super) fn require_distinguished(operation: &Operation) -> Result<()> {
     let (mut known, mut unknown): (Vec<_>, Vec<_>) = function.parameters().partition(|parameter| {
         identifying.mentions(parameter)
             || operation.skipped.contains(parameter)
-            || function.inputs().any(|input| determines(operation, input, parameter))
+            || function.inputs().any(|input| determines(operation, &identifying, input, parameter))
     });
     // A parameter follows from the bounds of a known one, as `Fut` does in `F: FnOnce() -> Fut`.
     let bounds = bounds(operation);
@@ -54,9 +54,8 @@ fn bounds(operation: &Operation) -> Vec<(Words, Words)> {
 }
 
 /// Returns whether the type of the argument `input` accounts for `parameter`.
-fn determines(operation: &Operation, input: &PatType, parameter: &Ident) -> bool {
+fn determines(operation: &Operation, identifying: &Words, input: &PatType, parameter: &Ident) -> bool {
     let names = operation.function.body.names_in(&input.pat);
-    let identifying = operation.identifying_words();
     let is_data = operation.arguments.iter().any(|argument| {
         let ident = &argument.binding.ident;
         names.contains(ident) && (!argument.is_skipped || identifying.mentions(ident))
