@@ -140,11 +140,12 @@ async fn classify_and_record<E: 'static>(
             && (status.is_client_error() || status.is_server_error())
     };
     let classify = |status| {
-        if follows_broken_upload(status) {
+        let verdict = if follows_broken_upload(status) {
             config.block_if_server_error(Verdict::Release, status)
         } else {
             config.verdict(status)
-        }
+        };
+        if verdict != Verdict::Keep && protection.doubts_failures() { Verdict::Unknown } else { verdict }
     };
     match record(config, protection.stores_event_streams(), response, classify, relay).await {
         (Verdict::Keep, Recorded::Fresh { unsent, .. }) if protection.discards_response() => {

@@ -23,6 +23,7 @@ mod grpc;
 mod grpc_status;
 mod layers;
 mod limits;
+mod nested_errors;
 mod nesting;
 mod options;
 mod overload;
