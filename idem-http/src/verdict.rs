@@ -13,16 +13,19 @@ use http::StatusCode;
 /// | 408, 409, 5xx, or an `Err` of the inner tower service | [`Release`](Self::Release) | runs | gets 422 |
 ///
 /// Under [`at_most_once`](idem_core::Policy::at_most_once), a 408, a 5xx, an `Err` or a [`Problem`](crate::Problem) is
-/// [`Unknown`](Self::Unknown) instead, so duplicates get 409. So is every response that would let a duplicate run, once
-/// a call that the handler has made in its own task, or with `detach`, has failed with an idem error. Under
-/// [`OnCrash::Refuse`](idem_core::OnCrash::Refuse) alone, only a [timeout](crate#timeouts-and-disconnects) is unknown.
+/// [`Unknown`](Self::Unknown) instead, so duplicates get 409. Once a nested call has failed with an idem error, so is
+/// every response that would let a duplicate run. That includes a call with `detach`, but **not one in a task that the
+/// handler spawns**, so return the error of such a call as a `Problem`.
+///
+/// Under [`OnCrash::Refuse`](idem_core::OnCrash::Refuse) alone, only a [timeout](crate#timeouts-and-disconnects) is
+/// unknown.
 ///
 /// # Overriding the default
 ///
 /// [`IdempotencyLayer::verdict`](crate::IdempotencyLayer::verdict) replaces these defaults for a layer, and a verdict
 /// in a response's extensions overrides both. **A handler that returns an error after its side effect must set one**,
-/// or a duplicate repeats the side effect. `at_most_once` makes that unnecessary for a 5xx or an idem error, but not for
-/// another 4xx, a 307 or a 308. With axum:
+/// or a duplicate repeats the side effect. `at_most_once` makes that unnecessary for a 5xx or an idem error, but not
+/// for another 4xx, a 307 or a 308. With axum:
 ///
 /// ```
 /// use axum::Extension;
