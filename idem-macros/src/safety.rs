@@ -58,13 +58,13 @@ fn missing_name(operation: &Operation) -> Option<TokenStream> {
     let Name::FromFunction(function) = &operation.name else { return None };
     let keyword = option_that_needs_name(operation)?;
     let message = format!(
-        "`{keyword}` requires a `name`, because moving or renaming this function would repeat its side effect: write \
-         one that never changes, as in `name = \"orders.charge\"`; to keep the records of a deployed function, write \
-         `name = \""
+        "`{keyword}` requires a `name`, because moving or renaming this function would repeat its side effect: if it \
+         is deployed, write `name = \""
     );
     let name = default_name(function);
+    let otherwise = "\"`, because any other name hides its records; otherwise, choose one that will never change";
     let span = operation.function.sig.ident.span();
-    Some(quote_spanned!(span=> ::core::compile_error!(::core::concat!(#message, #name, "\"`"));))
+    Some(quote_spanned!(span=> ::core::compile_error!(::core::concat!(#message, #name, #otherwise));))
 }
 
 /// Generates the error for the `names` of one argument that the fingerprint misses. It has the argument's `#[cfg]`,
