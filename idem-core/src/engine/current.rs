@@ -219,10 +219,14 @@ impl Engine {
     /// Returns the engine that annotated functions use by default: that of [`with_engine`] or of the HTTP layer,
     /// otherwise that of [`test_engine!`](crate::test_engine), otherwise the [installed](install) one.
     ///
+    /// If a handler's function would use another engine without the HTTP layer, it could run once on each, so it fails
+    /// with [`Config`](crate::ErrorKind::Config). Call `keep_current_engine` on the layer to use that other engine, or
+    /// `override_current_engine` to use the layer's.
+    ///
     /// # Panics
     ///
-    /// Panics if there is none, or in the handler of an HTTP layer that has another engine and has not been told which
-    /// of the two to use. [`try_current`](Self::try_current) returns `None` instead.
+    /// Panics if there is no engine, or if a handler has two and its layer has neither option.
+    /// [`try_current`](Self::try_current) returns `None` instead.
     #[must_use]
     #[track_caller]
     pub fn current() -> Self {
