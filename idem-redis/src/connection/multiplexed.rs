@@ -49,6 +49,8 @@ struct State {
     has_ifeq: AtomicBool,
     has_commandstats: AtomicBool,
     evicts: AtomicBool,
+    /// Whether the periodic check has skipped this connection since `evicts` was set.
+    is_eviction_stale: AtomicBool,
     is_volatile: bool,
     open: Gauge,
 }
@@ -79,6 +81,7 @@ impl Connection {
             has_ifeq: AtomicBool::new(info.has_ifeq()),
             has_commandstats: AtomicBool::new(true),
             evicts: AtomicBool::new(info.evicts()),
+            is_eviction_stale: AtomicBool::new(false),
             is_volatile: info.is_volatile(),
             info,
             open,
@@ -207,6 +210,16 @@ impl Connection {
 
     pub(super) fn set_evicts(&self, evicts: bool) {
         self.0.evicts.store(evicts, Ordering::Relaxed);
+        self.0.is_eviction_stale.store(false, Ordering::Relaxed);
+    }
+
+    /// Whether the server must be queried before a call can rely on it to keep its records.
+    pub(crate) fn may_evict(&self) -> bool {
+        self.evicts() || self.0.is_eviction_stale.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn mark_eviction_stale(&self) {
+        self.0.is_eviction_stale.store(true, Ordering::Relaxed);
     }
 
     /// Whether the server had neither an AOF nor a replica when the connection was opened.

@@ -167,11 +167,12 @@ async fn with_deadline<T>(
 }
 
 impl Route<'_> {
-    /// Fails with [`RequestError::Evicts`] if this route avoids eviction and its server evicts records. Only a server
-    /// that evicted them at its last check is queried again, so that a repair applies at once.
+    /// Fails with [`RequestError::Evicts`] if this route avoids eviction and its server evicts records. The server is
+    /// queried only if the connection has been idle, or if it evicted them at its last check, so that a repair applies
+    /// at once.
     pub(crate) async fn check_eviction(&self) -> Result<(), RequestError> {
         if self.avoids_eviction
-            && self.connection.evicts()
+            && self.connection.may_evict()
             && Box::pin(self.node.check_eviction(&self.connection)).await
         {
             return Err(RequestError::Evicts(self.node.endpoint().location()));

@@ -224,6 +224,34 @@ async fn the_periodic_check_notices_a_new_eviction_policy() {
 }
 
 #[tokio::test]
+async fn the_first_payment_of_an_idle_process_notices_a_new_eviction_policy() {
+    let next_poll = async || {
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(31)).await;
+        tokio::time::resume();
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    };
+    for evicts in [true, false] {
+        let server = server();
+        let engine = patient(store(&server));
+        assert_eq!(pay(&engine, "before").await, Ok(true));
+        // The first poll follows a call. The later ones find the connection idle.
+        for _ in 0..3 {
+            next_poll().await;
+        }
+        if evicts {
+            evict(&server);
+            assert_refused(pay(&engine, "after").await);
+        } else {
+            assert_eq!(pay(&engine, "after").await, Ok(true));
+            let monitor = Monitor::start(&server).unwrap();
+            assert_eq!(pay(&engine, "after").await, Ok(false));
+            assert_eq!(monitor.take().unwrap().len(), 1, "only the first call checks");
+        }
+    }
+}
+
+#[tokio::test]
 async fn only_a_server_that_reveals_its_policy_is_refused() {
     let server = evicting_server();
     let as_app = || patient(RedisStore::from_url(&server.url().replace("//", "//app:password@")).unwrap());
