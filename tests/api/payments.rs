@@ -89,7 +89,7 @@ struct Billing {
 }
 
 impl Billing {
-    #[idempotent(name = "payments.pay", key = order, skip_all, retention = "30d", detach)]
+    #[idempotent(name = "payments.pay", key = (order, cents), skip(card), retention = "30d", detach)]
     async fn pay(&self, order: &str, card: &str, cents: u64) -> Result<String, PayError> {
         let receipt = self.charge(order, card, cents).await?;
         self.mark_paid(order).await?;
@@ -145,6 +145,16 @@ async fn a_failed_step_after_a_charge_is_retried_without_a_second_charge() {
         assert_eq!(billing.pay("a", "mastercard", 42).await.as_deref(), Ok("1: 42"));
         sleep(10 * 86_400 * SECOND).await;
     }
+    assert_eq!(billing.charges_and_mails(), (1, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn another_amount_is_accepted_after_a_decline_and_is_a_mismatch_after_a_charge() {
+    idem::test_engine!();
+    let billing = Billing::default();
+    assert_eq!(billing.pay("a", "expired", 7).await, Err(PayError::Declined));
+    assert_eq!(billing.pay("a", "visa", 42).await.as_deref(), Ok("1: 42"));
+    assert_eq!(kind(billing.pay("a", "visa", 9900).await), ErrorKind::Mismatch);
     assert_eq!(billing.charges_and_mails(), (1, 1));
 }
 
