@@ -18,6 +18,7 @@
 //! therefore prefix-free, and different values have different encodings. The tests check both properties with a
 //! decoder.
 
+use std::array;
 /// The error for a failed `Serialize`. It discards the message, which may contain data.
 pub(super) use std::fmt::Error as Refused;
 use std::fmt::{self, Write as _};
@@ -60,6 +61,14 @@ pub(super) struct Entry {
     pub(super) start: usize,
     pub(super) key_end: usize,
     pub(super) end: usize,
+    /// Eight bytes of the key, which [`sort`] caches here.
+    word: u64,
+}
+
+impl Entry {
+    pub(super) fn new(start: usize, key_end: usize, end: usize) -> Self {
+        Self { start, key_end, end, word: 0 }
+    }
 }
 
 impl Canon {
@@ -186,17 +195,34 @@ impl Canon {
         let Some(&Entry { start, .. }) = entries.first() else {
             return;
         };
-        // A map may write the same key twice. Such entries keep their order.
-        entries.sort_unstable_by(|a, b| {
-            let keys = bytes[a.start..a.key_end].cmp(&bytes[b.start..b.key_end]);
-            keys.then(a.start.cmp(&b.start))
-        });
+        sort(entries, bytes, 0);
         let unsorted_end = bytes.len();
         for entry in entries {
             bytes.extend_from_within(entry.start..entry.end);
         }
         bytes.copy_within(unsorted_end.., start);
         bytes.truncate(unsorted_end);
+    }
+}
+
+/// Sorts `entries` by the bytes of their keys, which are known to agree before `offset`.
+///
+/// Comparing integers is several times faster than comparing slices, so this sorts many entries by eight bytes at a
+/// time. The limit on `offset` bounds the recursion.
+fn sort(entries: &mut [Entry], bytes: &[u8], offset: usize) {
+    let key = |entry: &Entry| &bytes[entry.start..entry.key_end];
+    if entries.len() <= 16 || offset >= 128 {
+        // A map may write the same key twice. Such entries keep their order.
+        entries.sort_unstable_by(|a, b| key(a).cmp(key(b)).then(a.start.cmp(&b.start)));
+        return;
+    }
+    for entry in &mut *entries {
+        let rest = key(entry).get(offset..).unwrap_or_default();
+        entry.word = u64::from_be_bytes(array::from_fn(|index| rest.get(index).copied().unwrap_or(0)));
+    }
+    entries.sort_unstable_by_key(|entry| entry.word);
+    for tied in entries.chunk_by_mut(|a, b| a.word == b.word).filter(|tied| tied.len() > 1) {
+        sort(tied, bytes, offset + 8);
     }
 }
 

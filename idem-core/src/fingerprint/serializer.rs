@@ -124,7 +124,7 @@ impl<'a> Serializer for &'a mut Canon {
                 let start = self.bytes.len();
                 self.part(&item)?;
                 let end = self.bytes.len();
-                self.entries.push(Entry { start, key_end: end, end });
+                self.entries.push(Entry::new(start, end, end));
             }
             self.sort_entries(first);
             self.entries.truncate(first);
@@ -244,7 +244,7 @@ impl<'a> Entries<'a> {
             self.sorted &= bytes[last.start..last.key_end] <= bytes[start..key_end];
         }
         let end = bytes.len();
-        entries.push(Entry { start, key_end, end });
+        entries.push(Entry::new(start, key_end, end));
     }
 
     fn close(self) -> Written {
