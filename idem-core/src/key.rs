@@ -97,6 +97,7 @@ pub trait IdempotencyKey {
 }
 
 /// Collects the parts of a key; see [`IdempotencyKey::write_key`].
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub struct KeyWriter {
     text: String,
     parts: usize,
