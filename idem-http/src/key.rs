@@ -14,8 +14,9 @@ const MAX_KEY_LEN: usize = 255;
 /// The idempotency key that a client has sent, if any. It comes from [`parse_key`] or axum's `KeyHeader`.
 ///
 /// Two clients can send the same key, so a call that has nothing else in its key needs a scope. Without one, it fails
-/// with [`Config`](idem_core::ErrorKind::Config) before it runs. The attribute does not count a constant, as in
-/// `key = ("invoice", key)`. A key such as `(tenant, key)` needs no scope, so its other part must identify the client.
+/// with [`Config`](idem_core::ErrorKind::Config) before it runs. The attribute does not count a part that it
+/// recognizes as a constant, as in `key = ("invoice", key)`. A key such as `(tenant, key)` needs no scope, so its other
+/// part must identify the client.
 ///
 /// ```
 /// use idem::{Error, http::ClientKey, idempotent};
