@@ -355,8 +355,9 @@ impl<N> IdempotencyLayer<N> {
     /// ```
     ///
     /// Under [`OnCrash::Refuse`](idem_core::OnCrash::Refuse), a 408 or 504 blocks the key even if this function returns
-    /// `Release` or `Reject`. Under [`Policy::at_most_once`], so does any 5xx for which it returns `Release`. To allow
-    /// a retry, put the verdict in the response's extensions.
+    /// `Release` or `Reject`. Under [`Policy::at_most_once`], so does any 5xx for which it returns `Release`, and
+    /// any response that it does not keep after the handler has received an idem error. To allow a retry, put the
+    /// verdict in the response's extensions.
     ///
     /// A later function is added to the earlier ones, also on a clone or an inner layer. It prevails where it departs
     /// from the default. Where it returns the default, an earlier verdict still applies if that lets fewer requests

@@ -127,12 +127,6 @@ impl Protection {
         self.attempt.is_protected() && !self.is_handed_over.load(Relaxed)
     }
 
-    /// Whether a response that allows a retry must block the key instead. It may be the handler's own rendering of an
-    /// idem error, which says nothing about the handler's side effect.
-    pub(crate) fn doubts_failures(&self) -> bool {
-        self.config.policy.get_at_most_once() && self.attempt.has_nested_failure()
-    }
-
     pub(crate) fn hand_over(&self) {
         self.is_handed_over.store(true, Relaxed);
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, FutureExt as _, TryFutureExt as _};
 use http::{Request, Response, StatusCode};
-use idem_core::macros::{Claimed, HandlerEngine, Returns, returns};
+use idem_core::macros::{Claimed, ErrorWatch, HandlerEngine, Returns, returns};
 use idem_core::{Attempt, Codec, Errors, Keepable as _};
 use tokio::task;
 
@@ -72,11 +72,13 @@ fn execute<E: Send + 'static>(
         let mut relay = Relay::default();
         let (parts, body) = request.into_parts();
         let client = Client::new_owned(config, &parts);
+        let idem_errors = ErrorWatch::new(config.policy.get_at_most_once());
         let outcome = {
             let handling = pin!(async {
                 let reply = handle(config, engine, handler, Request::from_parts(parts, body)).await;
-                classify_and_record(&protection, upload_failure, reply, &mut relay).await
+                classify_and_record(&protection, &idem_errors, upload_failure, reply, &mut relay).await
             });
+            let handling = pin!(idem_errors.scope(handling));
             let attempt = pin!(protection.run(handling));
             claimed.run(&outcome_rules(), pin!(catch_detached_panic(attempt, task)), &protection.withdrawal).await
         };
@@ -121,6 +123,7 @@ pub(crate) fn handle<E>(
 /// Decides whether the handler's reply is stored, and reads it if so.
 async fn classify_and_record<E: 'static>(
     protection: &Protection,
+    idem_errors: &ErrorWatch,
     upload_failure: Option<FailureFlag>,
     reply: Reply<E>,
     relay: &mut Relay,
@@ -145,7 +148,8 @@ async fn classify_and_record<E: 'static>(
         } else {
             config.verdict(status)
         };
-        if verdict != Verdict::Keep && protection.doubts_failures() { Verdict::Unknown } else { verdict }
+        // The response may be the handler's own rendering of an idem error, which says nothing about its side effect.
+        if verdict != Verdict::Keep && idem_errors.has_error() { Verdict::Unknown } else { verdict }
     };
     match record(config, protection.stores_event_streams(), response, classify, relay).await {
         (Verdict::Keep, Recorded::Fresh { unsent, .. }) if protection.discards_response() => {

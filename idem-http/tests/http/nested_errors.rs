@@ -9,7 +9,7 @@ use http::StatusCode;
 use idem::http::{IdempotencyLayer, Verdict};
 use idem::{Engine, Error, Policy, idempotent};
 
-use crate::direct::{call, post, shared};
+use crate::direct::{KEY, call, post, shared};
 
 const ONCE: Policy = Policy::inherit().at_most_once();
 const GRPC_ABORTED: [(&str, &str); 2] = [("content-type", "application/grpc"), ("grpc-status", "10")];
@@ -44,6 +44,7 @@ async fn step(name: &str) -> Result<(), Failed> {
         "direct" => receipt("", false).await,
         "deep" => follow_up(1, "").await,
         "detached" => detached("").await,
+        "forget" => Ok(Engine::current().operation("receipt").key("").forget().await.map(drop)?),
         "declined" => receipt("order-1", true).await,
         _ => receipt("order-1", false).await.and(Err(Failed)),
     }
@@ -72,7 +73,7 @@ fn bad_request() -> Response {
 
 #[tokio::test]
 async fn an_idem_error_blocks_the_key_under_at_most_once_however_the_handler_renders_it() {
-    for name in ["direct", "deep", "detached"] {
+    for name in ["direct", "deep", "detached", "forget"] {
         for respond in [bad_request, || StatusCode::CONFLICT.into_response(), || GRPC_ABORTED.into_response()] {
             assert_eq!(charges(shared().policy(ONCE), name, respond).await, 1, "{name}");
         }
@@ -102,4 +103,21 @@ async fn a_handler_that_succeeds_despite_an_idem_error_is_replayed() {
     call(&app, post("/"), "").await;
     let replay = call(&app, post("/"), "").await;
     assert_eq!((replay.text(), replay.is_replay()), ("true", true));
+}
+
+#[tokio::test]
+async fn the_error_of_one_request_in_a_batch_does_not_block_another() {
+    let item = async |name: String| step(&name).await.map_err(|_| bad_request());
+    let items = Router::new().fallback(item).layer(shared().policy(ONCE));
+    let batch = async move || {
+        let send =
+            |name| call(&items, http::Request::post("/").header("idempotency-key", format!("{name}-{KEY}")), name);
+        let mut statuses = Vec::new();
+        for name in ["direct", "declined", "direct", "declined"] {
+            statuses.push(send(name).await.status);
+        }
+        format!("{statuses:?}")
+    };
+    let app = Router::new().fallback(batch).layer(shared());
+    assert_eq!(call(&app, post("/"), "").await.text(), "[400, 400, 409, 400]");
 }

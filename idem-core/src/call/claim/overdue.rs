@@ -26,7 +26,7 @@ impl Claiming {
         mut self: Box<Self>,
         mut overdue: Box<GuardedClaim>,
     ) -> BoxFuture<'static, Result<Box<Run>, EarlyReturn>> {
-        let cancelled = Error::about(&self.claim.identity, Failure::TooLate);
+        let identity = self.claim.identity.clone();
         self.is_in_task = true;
         let mut task = JoinSet::new();
         task.spawn(async move {
@@ -37,7 +37,9 @@ impl Claiming {
             self.claim().await
         });
         Box::pin(async move {
-            let Some(Ok(claimed)) = task.join_next().await else { return Err(EarlyReturn::Refused(cancelled)) };
+            let Some(Ok(claimed)) = task.join_next().await else {
+                return Err(EarlyReturn::Refused(Error::about(&identity, Failure::TooLate)));
+            };
             let run = claimed?;
             // The renewals may have failed in the meantime.
             if run.claim.is_protected() && !run.claim.lease.has_time_to_start() {
