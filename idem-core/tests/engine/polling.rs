@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
+use idem_core::macros::ErrorWatch;
 use idem_core::{CachedStore, Engine, ErrorKind, Policy, StoreErrorKind};
 use tokio::time::{Instant, sleep};
 
@@ -51,6 +52,15 @@ async fn a_repeated_claim_is_not_used_once_it_has_expired_and_is_withdrawn_if_it
         sleep(SECOND).await;
         assert!(ran_once(&call(engine, 0, SECOND).await), "{is_dropped}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_enclosing_route_notices_the_error_of_a_repeated_claim() {
+    let store = Watched::new();
+    inject(&store.0.claims, &[&[Fault::LateReply(SECOND / 100)], &[Fault::Refused; 10][..]].concat());
+    let watch = ErrorWatch::new(true);
+    let error = poll_every(40 * SECOND, watch.scope(call(Engine::new(store), 0, SECOND))).await.unwrap_err();
+    assert_eq!((error.kind(), watch.has_error()), (ErrorKind::Store(StoreErrorKind::Unavailable), true));
 }
 
 #[tokio::test(start_paused = true)]

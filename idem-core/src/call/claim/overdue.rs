@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use super::{Claiming, GuardedClaim};
 use crate::call::replay::EarlyReturn;
 use crate::call::run::Run;
-use crate::error::{Error, Failure};
+use crate::error::{Error, ErrorWatch, Failure};
 use crate::lease::Lease;
 use crate::timing;
 
@@ -29,13 +29,13 @@ impl Claiming {
         let identity = self.claim.identity.clone();
         self.is_in_task = true;
         let mut task = JoinSet::new();
-        task.spawn(async move {
+        task.spawn(ErrorWatch::current().scope(async move {
             if let Err(error) = overdue.pending.withdraw(None).await {
                 let decision = self.apply_outage_policy(Err(Failure::Store(error)));
                 return self.into_run(0, decision);
             }
             self.claim().await
-        });
+        }));
         Box::pin(async move {
             let Some(Ok(claimed)) = task.join_next().await else {
                 return Err(EarlyReturn::Refused(Error::about(&identity, Failure::TooLate)));
