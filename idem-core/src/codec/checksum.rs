@@ -179,7 +179,6 @@ impl<'a, 'p> Serializer for Walker<'a, 'p> {
         serialize_u16(u16) => serialize_u128,
         serialize_u32(u32) => serialize_u128,
         serialize_u64(u64) => serialize_u128,
-        serialize_f32(f32) => serialize_f64,
     }
 
     #[inline]
@@ -197,6 +196,17 @@ impl<'a, 'p> Serializer for Walker<'a, 'p> {
     fn serialize_u128(mut self, value: u128) -> Result<(), Error> {
         self.add(Kind::Integer, hash(&value.to_le_bytes()));
         Ok(())
+    }
+
+    #[inline]
+    fn serialize_f32(mut self, value: f32) -> Result<(), Error> {
+        if self.sums.parts.is_some()
+            && let Some(fraction) = Fraction::of_f32(value)
+        {
+            self.add_fraction(Kind::Float, fraction);
+            return Ok(());
+        }
+        self.serialize_f64(value.into())
     }
 
     #[inline]

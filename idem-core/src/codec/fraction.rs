@@ -4,6 +4,8 @@ use std::cmp::Ordering;
 
 /// The largest relative error that is noise. It allows for a few conversions between decimal and binary fractions.
 const PRECISION: f64 = 2e-15;
+/// The same for a value that is serialized as an `f32`.
+const F32_PRECISION: f64 = 5e-7;
 
 /// One nanosecond in seconds, milliseconds and microseconds. A duration that is written as a float is truncated when
 /// it is read, so an error in its last bit can cost a whole nanosecond.
@@ -12,6 +14,7 @@ const NANOSECONDS: [f64; 3] = [1e-9, 1e-6, 1e-3];
 /// A finite float, or a number in a string.
 pub(super) struct Fraction {
     value: f64,
+    precision: f64,
     /// The text of a number without a decimal point. That may be an ID or a postal code, so it equals another such text
     /// only if both are the same.
     digits: Option<Box<str>>,
@@ -19,7 +22,11 @@ pub(super) struct Fraction {
 
 impl Fraction {
     pub(super) fn of(value: f64) -> Option<Self> {
-        value.is_finite().then_some(Self { value, digits: None })
+        value.is_finite().then_some(Self { value, precision: PRECISION, digits: None })
+    }
+
+    pub(super) fn of_f32(value: f32) -> Option<Self> {
+        Some(Self { precision: F32_PRECISION, ..Self::of(value.into())? })
     }
 
     pub(super) fn parse(text: &str) -> Option<Self> {
@@ -43,7 +50,8 @@ impl Fraction {
             return false;
         }
         let error = (self.value - other.value).abs();
-        let tolerance = PRECISION * self.value.abs().max(other.value.abs());
+        // An `f64` that is read back as an `f32`, as in an untagged enum, has lost digits, so the finer precision applies.
+        let tolerance = self.precision.min(other.precision) * self.value.abs().max(other.value.abs());
         error <= tolerance || NANOSECONDS.iter().any(|step| (error - step).abs() <= tolerance)
     }
 }

@@ -92,3 +92,36 @@ fn a_duration_may_lose_a_nanosecond() {
     let replayed = Codec::Json.replayed(&durations).expect("they are stored");
     assert!(durations.iter().zip(replayed).any(|(original, replayed)| original.0 != replayed.0));
 }
+
+#[test]
+fn only_an_f32_has_the_noise_of_an_f32() {
+    for (original, replayed, is_noise) in [(1.5, 1.500_000_6, true), (1.5, 1.500_003, false), (1e-9, 0.0, false)] {
+        assert_eq!(is_stored(&Changing::<f32> { shown: original, becomes: replayed }), is_noise, "{replayed}");
+        assert!(!is_stored(&Changing::<f64> { shown: original.into(), becomes: replayed.into() }), "{replayed}");
+    }
+}
+
+#[test]
+fn a_duration_that_is_written_as_an_f32_is_stored() {
+    #[derive(Clone, Serialize, Deserialize)]
+    #[serde(from = "f32", into = "f32")]
+    struct Elapsed(Duration);
+
+    impl From<Elapsed> for f32 {
+        fn from(Elapsed(duration): Elapsed) -> Self {
+            duration.as_secs_f32()
+        }
+    }
+
+    impl From<f32> for Elapsed {
+        fn from(seconds: f32) -> Self {
+            Self(Duration::from_secs_f32(seconds))
+        }
+    }
+
+    for step in [7, 7_919, 1_299_709, 15_485_863_013] {
+        for nanos in (0..5000).map(|index| index * step) {
+            assert!(is_stored(&Elapsed(Duration::from_nanos(nanos))), "{nanos} ns");
+        }
+    }
+}
