@@ -19,6 +19,8 @@ use std::fmt;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::untrusted::MAX_DEPTH;
+
 /// The serialization format of a stored result.
 ///
 /// A duplicate receives what `Deserialize` reads from the payload. Test your types with [`replayed`](Self::replayed).
@@ -35,6 +37,8 @@ use serde::de::DeserializeOwned;
 /// idem decodes each result before storing it, and does not store:
 ///
 /// - a result that is larger than [`max_result`](crate::Policy::max_result), or that fails to deserialize;
+/// - a result with more than 127 levels of lists, maps and structs, or [more than 512 levels](EncodeError::TooDeep) of
+///   any kind;
 /// - `Some(None)` and similar values, which would be replayed as `None`;
 /// - with JSON, a value that contains NaN, infinity, a map with compound keys, or a `u128` inside an internally tagged
 ///   enum;
@@ -63,8 +67,9 @@ use serde::de::DeserializeOwned;
 /// 250 KiB is then five times slower to store.
 ///
 /// Rounding noise is no loss, so `rust_decimal::serde::float` and `serde_with`'s `DurationSecondsWithFrac` are replayed. A
-/// float or a decimal in a string may be off by 2e-15 of its size, or by exactly one nanosecond in seconds, milliseconds
-/// or microseconds, unless it becomes zero. The comparison cannot see the unit, so it also accepts 12.341 as 12.34.
+/// float or a decimal in a string may be off by 2e-15 of its size, and an `f32` by 5e-7. Either may also be off by one
+/// nanosecond in seconds, milliseconds or microseconds, unless it becomes zero. The comparison cannot see the unit, so it
+/// also accepts 12.341 as 12.34.
 ///
 /// The warning names the field as it is serialized. Serde presents the fields of a struct that uses `flatten` as map
 /// keys, which may be data, so the warning names the enclosing field instead, if there is one.
@@ -280,6 +285,10 @@ pub enum EncodeError {
         /// The largest payload allowed.
         max: usize,
     },
+    /// The value is nested more than 512 levels deep. Each list, map, struct, variant with content, newtype and `Some`
+    /// counts as a level.
+    #[error("the value is nested more than {MAX_DEPTH} levels deep")]
+    TooDeep,
     /// The type's `Serialize` failed. Its message is discarded, because it may quote the value.
     #[error("the type's `Serialize` failed")]
     Serialize,

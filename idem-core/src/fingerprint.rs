@@ -15,8 +15,9 @@ use std::fmt;
 use serde::Serialize;
 use serde::ser::SerializeMap;
 
-use self::canon::{Canon, NONE};
+use self::canon::{Canon, NONE, Refused};
 use self::serializer::Entries;
+use crate::untrusted::MAX_DEPTH;
 
 /// Identifies the fingerprint scheme, which is the canonical form and the hash function, in a record's header.
 ///
@@ -66,6 +67,11 @@ pub(crate) const SCHEME: u8 = b'1';
 /// Fields with `#[serde(skip)]` are ignored, except in a derived key, which needs `#[idem(skip)]`. Renaming a field or
 /// a variant changes the fingerprint. So can a Cargo feature that any crate enables, such as `time/serde-human-readable`
 /// or `rust_decimal/serde-float`.
+///
+/// # Depth
+///
+/// A value may be nested 512 levels deep. Each list, map, struct, variant with content, newtype and `Some` counts as a
+/// level. A call with a deeper argument fails with [`InvalidKey`](crate::ErrorKind::InvalidKey) before it claims its key.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Fingerprint([u8; 16]);
 
@@ -80,16 +86,15 @@ impl Fingerprint {
     ///
     /// # Errors
     ///
-    /// Returns [`FingerprintError`] if the value fails to serialize.
+    /// Returns [`FingerprintError`] if the value fails to serialize, or is [nested too deeply](Self#depth).
     pub fn of<T: Serialize + ?Sized>(value: &T) -> Result<Self, FingerprintError> {
         Self::in_buffer(Canon::new(), value)
     }
 
     fn in_buffer<T: Serialize + ?Sized>(mut canon: Canon, value: &T) -> Result<Self, FingerprintError> {
-        match value.serialize(&mut canon) {
-            Ok(()) => Ok(Self(canon.digest())),
-            Err(_) => Err(FingerprintError::new::<T>()),
-        }
+        let written = value.serialize(&mut canon);
+        FingerprintError::check::<T>(written, &canon)?;
+        Ok(Self(canon.digest()))
     }
 
     /// Creates a fingerprint from a stored digest.
@@ -154,8 +159,9 @@ impl FingerprintBuilder {
     /// Appends one argument. A serialization error is reported by [`finish`](Self::finish).
     pub fn arg<T: Serialize + ?Sized>(mut self, value: &T) -> Self {
         let start = self.canon.bytes.len();
-        if self.failed.is_none() && value.serialize(&mut self.canon).is_err() {
-            self.failed = Some(FingerprintError::new::<T>());
+        if self.failed.is_none() {
+            let written = value.serialize(&mut self.canon);
+            self.failed = FingerprintError::check::<T>(written, &self.canon).err();
         }
         if self.first_release || self.canon.bytes[start..] != [NONE] {
             self.end = self.canon.bytes.len();
@@ -229,6 +235,7 @@ impl FingerprintBuilder {
     pub(crate) fn replace<T: Serialize + ?Sized>(mut self, value: &T) -> Result<Fingerprint, FingerprintError> {
         self.canon.bytes.clear();
         self.canon.entries.clear();
+        self.canon.is_too_deep = false;
         Fingerprint::in_buffer(self.canon, value)
     }
 }
@@ -260,8 +267,9 @@ impl FieldsWriter<'_> {
     }
 
     pub(crate) fn serialize_field<T: Serialize + ?Sized>(mut self, name: &str, value: &T) -> Self {
-        if self.failed.is_none() && self.entries.serialize_entry(name, value).is_err() {
-            self.failed = Some(FingerprintError::new::<T>());
+        if self.failed.is_none() {
+            let written = self.entries.serialize_entry(name, value);
+            self.failed = FingerprintError::check::<T>(written, self.entries.canon).err();
         }
         self
     }
@@ -308,18 +316,33 @@ impl<T: Serialize + ?Sized> Argument for T {
     }
 }
 
-/// An argument failed to serialize.
+/// An argument failed to serialize, or is [nested too deeply](Fingerprint#depth).
 ///
 /// It names only the type, because the message of a failing `Serialize` may quote the value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("cannot fingerprint `{type_name}`: its `Serialize` failed")]
 pub struct FingerprintError {
     type_name: &'static str,
+    is_too_deep: bool,
+}
+
+impl fmt::Display for FingerprintError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "cannot fingerprint `{}`: ", self.type_name)?;
+        if self.is_too_deep {
+            write!(f, "it is nested more than {MAX_DEPTH} levels deep")
+        } else {
+            f.write_str("its `Serialize` failed")
+        }
+    }
 }
 
 impl FingerprintError {
-    fn new<T: ?Sized>() -> Self {
-        Self { type_name: std::any::type_name::<T>() }
+    /// Fails unless all of a `T` was written to `canon`.
+    fn check<T: ?Sized>(written: Result<(), Refused>, canon: &Canon) -> Result<(), Self> {
+        if written.is_err() || canon.is_too_deep {
+            return Err(Self { type_name: std::any::type_name::<T>(), is_too_deep: canon.is_too_deep });
+        }
+        Ok(())
     }
 
     /// Returns the name of the type that failed to serialize.

@@ -12,6 +12,10 @@ use serde_json::{Deserializer, Error, Value};
 
 pub(crate) const RAW_VALUE_KEY: &str = "$serde_json::private::RawValue";
 
+/// How deeply an argument or a result may be nested. Serializing is recursive, so a deeper value could overflow the
+/// stack. `serde_json` parses 127 levels, and this lets a type wrap each of them in three options or newtypes.
+pub(crate) const MAX_DEPTH: usize = 512;
+
 /// Parses `json`, or returns `None` if it is malformed or fails [`check_json`].
 #[must_use]
 pub fn json_value(json: &[u8]) -> Option<Value> {

@@ -10,6 +10,7 @@ use serde::ser::{
 };
 
 use super::EncodeError;
+use crate::untrusted::MAX_DEPTH;
 
 /// The name of a type, field or variant.
 type Name = &'static str;
@@ -71,8 +72,9 @@ impl<F: Format> Sink<F> {
         if finite || F::FLOATS_ARE_BITS { Ok(()) } else { Err(self.reject(EncodeError::NonFiniteFloat)) }
     }
 
-    fn watch<'a, T: ?Sized>(&'a self, value: &'a T) -> Watched<'a, T, F> {
-        Watched { value, sink: self }
+    /// Wraps a member of the value at `depth`.
+    fn watch<'a, T: ?Sized>(&'a self, value: &'a T, depth: usize) -> Watched<'a, T, F> {
+        Watched { value, sink: self, depth: depth + 1 }
     }
 
     fn too_large(&self) -> EncodeError {
@@ -162,11 +164,13 @@ impl<F: Format> io::Write for &Sink<F> {
 pub(super) struct Faithful<'s, S, F> {
     inner: S,
     sink: &'s Sink<F>,
+    /// The number of values that enclose this one.
+    depth: usize,
 }
 
 impl<'s, S, F: Format> Faithful<'s, S, F> {
     pub(super) fn new(inner: S, sink: &'s Sink<F>) -> Self {
-        Self { inner, sink }
+        Self { inner, sink, depth: 0 }
     }
 }
 
@@ -174,11 +178,15 @@ impl<'s, S, F: Format> Faithful<'s, S, F> {
 struct Watched<'a, T: ?Sized, F> {
     value: &'a T,
     sink: &'a Sink<F>,
+    depth: usize,
 }
 
 impl<T: Serialize + ?Sized, F: Format> Serialize for Watched<'_, T, F> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.value.serialize(Faithful::new(serializer, self.sink))
+        if self.depth > MAX_DEPTH {
+            return Err(self.sink.reject(EncodeError::TooDeep));
+        }
+        self.value.serialize(Faithful { inner: serializer, sink: self.sink, depth: self.depth })
     }
 }
 
@@ -196,7 +204,7 @@ macro_rules! open {
     ($($method:ident($($argument:ident: $type:ty),*) -> $parts:ident of $kind:ident),* $(,)?) => {$(
         fn $method(self $(, $argument: $type)*, len: usize) -> Result<Self::$parts, S::Error> {
             let inner = self.inner.$method($($argument,)* len)?;
-            Ok(Parts::opened(inner, self.sink, Kind::$kind, len))
+            Ok(Parts::opened(inner, self.sink, self.depth, Kind::$kind, len))
         }
     )*};
 }
@@ -229,7 +237,7 @@ impl<'s, S: Serializer, F: Format> Serializer for Faithful<'s, S, F> {
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<S::Ok, S::Error> {
         let sink = self.sink;
         let start = sink.len();
-        let written = self.inner.serialize_some(&sink.watch(value))?;
+        let written = self.inner.serialize_some(&sink.watch(value, self.depth))?;
         // A `Some` whose content was written as null would be replayed as `None`. Only the content's `Serialize` knows
         // what it writes, so check the bytes afterward.
         if sink.wrote_null(start) {
@@ -264,7 +272,7 @@ impl<'s, S: Serializer, F: Format> Serializer for Faithful<'s, S, F> {
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(self, name: Name, value: &T) -> Result<S::Ok, S::Error> {
-        let value = self.sink.watch(value);
+        let value = self.sink.watch(value, self.depth);
         self.inner.serialize_newtype_struct(name, &value)
     }
 
@@ -275,20 +283,20 @@ impl<'s, S: Serializer, F: Format> Serializer for Faithful<'s, S, F> {
         variant: Name,
         value: &T,
     ) -> Result<S::Ok, S::Error> {
-        let value = self.sink.watch(value);
+        let value = self.sink.watch(value, self.depth);
         self.inner.serialize_newtype_variant(name, index, variant, &value)
     }
 
     fn serialize_seq(self, len: Option<usize>) -> Result<Self::SerializeSeq, S::Error> {
         let len = F::len_to_declare(len);
         let inner = self.inner.serialize_seq(len)?;
-        Ok(Parts::opened(inner, self.sink, Kind::List, len.unwrap_or(0)))
+        Ok(Parts::opened(inner, self.sink, self.depth, Kind::List, len.unwrap_or(0)))
     }
 
     fn serialize_map(self, len: Option<usize>) -> Result<Self::SerializeMap, S::Error> {
         let len = F::len_to_declare(len);
         let inner = self.inner.serialize_map(len)?;
-        Ok(Parts::opened(inner, self.sink, Kind::Map, len.unwrap_or(0)))
+        Ok(Parts::opened(inner, self.sink, self.depth, Kind::Map, len.unwrap_or(0)))
     }
 
     open! {
@@ -319,13 +327,14 @@ fn widened(value: f32) -> f64 {
 pub(super) struct Parts<'s, C, F> {
     inner: C,
     sink: &'s Sink<F>,
+    depth: usize,
     opened: Opened,
     count: usize,
 }
 
 impl<'s, C, F: Format> Parts<'s, C, F> {
-    fn opened(inner: C, sink: &'s Sink<F>, kind: Kind, len: usize) -> Self {
-        Self { inner, sink, opened: Opened { kind, len, end: sink.len() }, count: 0 }
+    fn opened(inner: C, sink: &'s Sink<F>, depth: usize, kind: Kind, len: usize) -> Self {
+        Self { inner, sink, depth, opened: Opened { kind, len, end: sink.len() }, count: 0 }
     }
 }
 
@@ -336,12 +345,12 @@ impl<C: SerializeMap, F: Format> SerializeMap for Parts<'_, C, F> {
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), C::Error> {
         self.count += 1;
         let start = self.sink.len();
-        self.inner.serialize_key(&self.sink.watch(key))?;
+        self.inner.serialize_key(&self.sink.watch(key, self.depth))?;
         self.sink.check_key(start)
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), C::Error> {
-        self.inner.serialize_value(&self.sink.watch(value))
+        self.inner.serialize_value(&self.sink.watch(value, self.depth))
     }
 
     fn end(self) -> Result<C::Ok, C::Error> {
@@ -364,7 +373,7 @@ macro_rules! parts {
                 value: &T,
             ) -> Result<(), C::Error> {
                 self.count += 1;
-                let value = self.sink.watch(value);
+                let value = self.sink.watch(value, self.depth);
                 self.inner.$method($($name,)? &value)
             }
 

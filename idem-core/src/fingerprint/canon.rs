@@ -25,6 +25,8 @@ use std::fmt::{self, Write as _};
 
 use serde::Serialize;
 
+use crate::untrusted::MAX_DEPTH;
+
 pub(super) const NONE: u8 = b'-';
 pub(super) const SOME: u8 = b'?';
 pub(super) const UNIT: u8 = b'0';
@@ -54,6 +56,10 @@ pub(super) struct Canon {
     /// A stack of the entries of all open maps, innermost last. Sharing it avoids an allocation per map, and a value
     /// without maps never allocates it.
     pub(super) entries: Vec<Entry>,
+    /// The number of values that enclose the one being written.
+    depth: usize,
+    /// Whether a value has exceeded [`MAX_DEPTH`]. An enclosing value's `Serialize` may ignore that error.
+    pub(super) is_too_deep: bool,
 }
 
 /// The offsets of a map entry in the output.
@@ -73,7 +79,7 @@ impl Entry {
 
 impl Canon {
     pub(super) fn new() -> Self {
-        Self { bytes: Vec::with_capacity(256), entries: Vec::new() }
+        Self { bytes: Vec::with_capacity(256), entries: Vec::new(), depth: 0, is_too_deep: false }
     }
 
     pub(super) fn digest(&self) -> [u8; 16] {
@@ -85,9 +91,17 @@ impl Canon {
     /// Writes a nested value. If its `Serialize` fails, the partial output is removed, because the enclosing value's
     /// `Serialize` may ignore the error and continue writing.
     pub(super) fn part<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Refused> {
+        let depth = self.depth;
+        if depth == MAX_DEPTH {
+            self.is_too_deep = true;
+            return Err(Refused);
+        }
         let bytes_len = self.bytes.len();
         let entries_len = self.entries.len();
-        value.serialize(&mut *self).inspect_err(|Refused| {
+        self.depth = depth + 1;
+        let written = value.serialize(&mut *self);
+        self.depth = depth;
+        written.inspect_err(|Refused| {
             self.bytes.truncate(bytes_len);
             self.entries.truncate(entries_len);
         })
@@ -190,7 +204,7 @@ impl Canon {
 
     /// Sorts the entries from index `first` onward by key. They must be at the end of the output.
     pub(super) fn sort_entries(&mut self, first: usize) {
-        let Self { bytes, entries } = self;
+        let Self { bytes, entries, .. } = self;
         let entries = &mut entries[first..];
         let Some(&Entry { start, .. }) = entries.first() else {
             return;

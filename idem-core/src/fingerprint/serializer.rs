@@ -80,7 +80,7 @@ impl<'a> Serializer for &'a mut Canon {
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Written {
         let start = self.bytes.len();
-        value.serialize(&mut *self)?;
+        self.part(value)?;
         self.mark_some(start);
         Ok(())
     }
@@ -101,14 +101,14 @@ impl<'a> Serializer for &'a mut Canon {
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: Name, value: &T) -> Written {
-        value.serialize(self)
+        self.part(value)
     }
 
     // Not encoded as a single-entry map, because the entry, including the variant name, would be dropped if its value
     // is `None`.
     fn serialize_newtype_variant<T: Serialize + ?Sized>(self, _: Name, _: u32, variant: Name, value: &T) -> Written {
         self.sized(VARIANT, variant.as_bytes());
-        value.serialize(self)
+        self.part(value)
     }
 
     fn serialize_seq(self, _: Option<usize>) -> Result<Items<'a>, Refused> {
@@ -212,7 +212,7 @@ items! {
 
 /// A map being written.
 pub(super) struct Entries<'a> {
-    canon: &'a mut Canon,
+    pub(super) canon: &'a mut Canon,
     /// The index of this map's first entry in [`Canon::entries`].
     first: usize,
     /// The start and end offsets of the key that is waiting for its value.
@@ -234,7 +234,7 @@ impl<'a> Entries<'a> {
     }
 
     fn end_entry(&mut self, start: usize, key_end: usize) {
-        let Canon { bytes, entries } = &mut *self.canon;
+        let Canon { bytes, entries, .. } = &mut *self.canon;
         // Drops the entry if its value failed to serialize, or is `None`, which is equivalent to an absent entry.
         if let [] | [NONE] = bytes[key_end..] {
             bytes.truncate(start);

@@ -1,6 +1,7 @@
 //! Which values round-trip through a codec, and which fail to encode. This file tests what all codecs have in common.
 
 mod corruption;
+mod depth;
 mod fingerprints;
 mod json;
 mod lengths;
