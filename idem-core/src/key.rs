@@ -97,16 +97,14 @@ pub trait IdempotencyKey {
 }
 
 /// Collects the parts of a key; see [`IdempotencyKey::write_key`].
-#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub struct KeyWriter {
     text: String,
     parts: usize,
     blank: bool,
     /// Why a part makes the whole key invalid.
     invalid: Option<InvalidKey>,
-    has_client_part: bool,
-    /// Whether a part may tell clients apart, because it is neither a client's own choice nor a constant.
-    may_identify_client: bool,
+    /// Whether a client has chosen a part, so that another client could choose it too.
+    pub(crate) has_client_part: bool,
     /// Whether to use the first format, which has no brackets around nested keys.
     first_release: bool,
 }
@@ -115,7 +113,6 @@ impl KeyWriter {
     /// Appends one part. Parts are escaped, so `("a:b", "c")` and `("a", "b:c")` are different keys.
     pub fn part(&mut self, part: impl fmt::Display) {
         self.begin_part();
-        self.may_identify_client = true;
         let mut escape = Escape { text: &mut self.text, blank: &mut self.blank };
         // Only the part's `Display` can fail. That invalidates the key, because a truncated key could collide with
         // another.
@@ -159,39 +156,19 @@ impl KeyWriter {
     /// Appends a part that a client has chosen, with the same text as an `Option<String>`. Not public API.
     #[doc(hidden)]
     pub fn client_part(&mut self, part: Option<&str>) {
-        self.write_anonymous(&part);
+        part.write_key(self);
         self.has_client_part = true;
-        // A blank part stands for any invalid header, so in a tuple it would give unrelated requests one key.
+        // In a tuple, a blank part would give unrelated requests one key.
         if part.is_some_and(|part| part.trim().is_empty()) {
             self.invalid.get_or_insert(InvalidKey::Blank);
         }
     }
 
-    /// Appends parts that any client's key can have.
-    fn write_anonymous(&mut self, parts: &(impl IdempotencyKey + ?Sized)) {
-        let may_identify_client = self.may_identify_client;
-        parts.write_key(self);
-        self.may_identify_client = may_identify_client;
-    }
-
     pub(crate) fn of(value: &(impl IdempotencyKey + ?Sized), first_release: bool) -> Self {
         let text = String::with_capacity(40);
-        let mut writer = Self {
-            text,
-            parts: 0,
-            blank: true,
-            invalid: None,
-            has_client_part: false,
-            may_identify_client: false,
-            first_release,
-        };
+        let mut writer = Self { text, parts: 0, blank: true, invalid: None, has_client_part: false, first_release };
         value.write_key(&mut writer);
         writer
-    }
-
-    /// Returns whether a client has chosen all of the key but its constants, so that another client could choose it too.
-    pub(crate) fn is_from_client(&self) -> bool {
-        self.has_client_part && !self.may_identify_client
     }
 
     pub(crate) fn finish(self) -> Result<Key, InvalidKey> {
@@ -400,16 +377,6 @@ pub struct KeyOnly<'a, K: ?Sized>(pub &'a K);
 impl<K: IdempotencyKey + ?Sized> IdempotencyKey for KeyOnly<'_, K> {
     fn write_key(&self, key: &mut KeyWriter) {
         self.0.write_key(key);
-    }
-}
-
-/// Like [`KeyOnly`], for an element that the attribute knows to be the same in every call.
-#[derive(Debug, Clone, Copy)]
-pub struct Constant<'a, K: ?Sized>(pub &'a K);
-
-impl<K: IdempotencyKey + ?Sized> IdempotencyKey for Constant<'_, K> {
-    fn write_key(&self, key: &mut KeyWriter) {
-        key.write_anonymous(self.0);
     }
 }
 

@@ -18,7 +18,7 @@ pub use crate::call::withdrawal::{Claimed, Withdrawal};
 pub use crate::engine::current::{HandlerEngine, RuntimeEngine, test_engine};
 pub use crate::error::ErrorWatch;
 pub use crate::fingerprint::{Argument, FingerprintBuilder};
-pub use crate::key::{Constant, KeyOnly};
+pub use crate::key::KeyOnly;
 pub use crate::returns::{Returns, returns, returns_mapped};
 pub use crate::site::Site;
 pub use crate::store::source::{pooled, shared};

@@ -1,12 +1,12 @@
 //! The static description of a function that has the `#[idempotent]` attribute.
 
 use std::any::type_name;
-use std::fmt;
 use std::panic::Location;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use crate::policy::{OnConflict, Policy};
+use crate::protocol::OnCrash;
 
 /// An annotated function. Not public API: the attribute's expansion has one for each function.
 #[derive(Debug)]
@@ -93,9 +93,18 @@ impl Site {
         policy
     }
 
-    /// Returns whether the function has the default name, which changes if it is moved.
-    pub(crate) const fn is_unnamed(&self) -> bool {
-        self.path.is_some()
+    /// Returns whether the attribute has a `retention`.
+    pub(crate) const fn sets_retention(&self) -> bool {
+        self.retention.is_some()
+    }
+
+    /// Fails if the function has the default name, which changes if it is moved, although `policy` forbids a repeat.
+    /// The attribute rejects its own `at_most_once` without a `name`, but cannot see into a policy or an engine.
+    pub(crate) fn require_name(&self, policy: &Policy) -> Result<(), NameError> {
+        if self.path.is_some() && policy.get_on_crash() != OnCrash::Rerun {
+            return Err(NameError::Missing { default: self.name });
+        }
+        Ok(())
     }
 
     /// Returns whether the default name leaves out part of the function's path, so that another function may have it
@@ -106,27 +115,24 @@ impl Site {
     }
 }
 
-/// Two functions have the same operation name, so each would replay the other's results.
+/// A function's operation name does not identify its records.
 #[derive(Debug, thiserror::Error)]
-pub(crate) struct NameError {
-    pub(crate) first: &'static Location<'static>,
-    pub(crate) second: &'static Location<'static>,
-}
-
-impl fmt::Display for NameError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { first, second } = self;
-        if first != second {
-            return write!(
-                f,
-                "two functions have this name: {first} and {second}; give a new `name` to the one that was deployed \
-                 later, because a new name hides a function's records"
-            );
-        }
-        write!(
-            f,
-            "two functions have this name, both from the attribute at {first}; another macro may have copied it, so move \
-             the attribute and the body to a separate function"
-        )
-    }
+pub(crate) enum NameError {
+    #[error(
+        "the policy of this function or of its engine forbids a repeat, but moving or renaming the function would \
+         cause one; give it a `name` that never changes; to keep a deployed function's records, write \
+         `name = \"{default}\"`"
+    )]
+    Missing { default: &'static str },
+    /// Each of the two functions would replay the other's results.
+    #[error(
+        "two functions have this name: {first} and {second}; give a new `name` to the one that was deployed later, \
+         because a new name hides a function's records"
+    )]
+    Shared { first: &'static Location<'static>, second: &'static Location<'static> },
+    #[error(
+        "two functions have this name, both from the attribute at {0}; another macro may have copied it, so move the \
+         attribute and the body to a separate function"
+    )]
+    Copied(&'static Location<'static>),
 }

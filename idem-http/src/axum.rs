@@ -34,8 +34,8 @@ impl<N> IdempotencyLayer<N> {
 
 /// Extracts the `Idempotency-Key`, for handlers that call an annotated function instead of using the layer.
 ///
-/// Pass the [`ClientKey`] on unchanged. The function needs a scope, and fails with `InvalidKey` if the header is
-/// missing or invalid.
+/// An invalid header is rejected with status 400. A request without the header reaches the handler. Pass the
+/// [`ClientKey`] on unchanged to a function that has a scope, which fails with `InvalidKey` if the key is missing.
 ///
 /// ```
 /// use axum::{Extension, Json, Router, routing::post};
@@ -65,10 +65,10 @@ impl<N> IdempotencyLayer<N> {
 pub struct KeyHeader(pub ClientKey);
 
 impl<S: Sync> FromRequestParts<S> for KeyHeader {
-    type Rejection = Infallible;
+    type Rejection = Problem;
 
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
-        Ok(Self(parse_key(parts.headers.get_all("idempotency-key")).unwrap_or_else(|_| ClientKey(Some(String::new())))))
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
+        parse_key(parts.headers.get_all("idempotency-key")).map(Self)
     }
 }
 

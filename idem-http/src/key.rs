@@ -13,29 +13,36 @@ const MAX_KEY_LEN: usize = 255;
 
 /// The idempotency key that a client has sent, if any. It comes from [`parse_key`] or axum's `KeyHeader`.
 ///
-/// Two clients can send the same key, so a call that has nothing else in its key needs a scope. Without one, it fails
-/// with [`Config`](idem_core::ErrorKind::Config) before it runs. The attribute does not count a part that it
-/// recognizes as a constant, as in `key = ("invoice", key)`. A key such as `(tenant, key)` needs no scope, so its other
-/// part must identify the client.
+/// Two clients can send the same key, so a call whose key contains a `ClientKey` needs a scope. Without one, it fails
+/// with [`Config`](idem_core::ErrorKind::Config) before it runs. If another part of the key identifies the client, as in
+/// `key = (tenant, key)`, or if there is only one client, write `unscoped` instead.
 ///
 /// ```
 /// use idem::{Error, http::ClientKey, idempotent};
 ///
 /// #[idempotent(name = "invoices.create", scope = tenant, key = key)]
 /// async fn create_invoice(tenant: u64, key: ClientKey, cents: u64) -> Result<String, Error> {
-///     Ok(format!("invoice for {cents} cents"))
+///     let reference = key.shared().unwrap_or_default(); // the key's text
+///     Ok(format!("invoice {reference} for {cents} cents"))
 /// }
+///
+/// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Error> {
+/// // In a test:
+/// idem::test_engine!();
+/// assert_eq!(create_invoice(7, "a-1".into(), 500).await?, "invoice a-1 for 500 cents");
+/// # Ok(()) }
 /// ```
 ///
-/// If the key is missing or invalid, the call fails with [`InvalidKey`](idem_core::ErrorKind::InvalidKey). The stored
+/// If the key is missing or blank, the call fails with [`InvalidKey`](idem_core::ErrorKind::InvalidKey). The stored
 /// key, the fingerprint and the serialized form are those of an `Option<String>`.
 #[derive(Clone, PartialEq, Eq, Hash)]
-pub struct ClientKey(pub(crate) Option<String>);
+pub struct ClientKey(Option<String>);
 
 impl ClientKey {
-    /// Returns the key as text that needs no scope, for a service that doesn't distinguish clients.
+    /// Returns the key's text, or `None` if the request had no key.
     ///
-    /// **Anyone who knows or guesses a key can then get its result.**
+    /// idem cannot tell that a client has chosen this text, so pass the `ClientKey` itself to an annotated function.
+    /// **If the text becomes a key without a scope, anyone who knows or guesses it can get its result.**
     #[must_use]
     pub fn shared(self) -> Option<String> {
         self.0
@@ -45,6 +52,14 @@ impl ClientKey {
     #[must_use]
     pub fn is_missing(&self) -> bool {
         self.0.is_none()
+    }
+}
+
+/// Creates a key from its text, for a test or for a key that is not in a header. Use [`parse_key`] for a header, which
+/// may be quoted.
+impl From<&str> for ClientKey {
+    fn from(key: &str) -> Self {
+        Self(Some(key.to_owned()))
     }
 }
 

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER};
 use http::{HeaderValue, Response, StatusCode};
 use http_body_util::LengthLimitError;
-use idem_core::{Error, ErrorKind};
+use idem_core::{Error, ErrorKind, InvalidKey};
 use serde_json::json;
 
 use crate::body::BoxError;
@@ -305,11 +305,17 @@ impl From<Error> for Problem {
         // This conversion is for errors of annotated functions, whose key can come from any part of the request.
         // Replace the layer's texts, which refer to the `Idempotency-Key` header.
         let kind = error.kind();
+        let lacks_key = error.source().and_then(|source| source.downcast_ref()) == Some(&InvalidKey::Missing);
         let problem = Self::from_layer_error(error);
         let (title, detail) = match kind {
             ErrorKind::Mismatch => (
                 "An earlier request for this operation had different parameters",
                 "The earlier request may have been processed. To retry it, send it unchanged.",
+            ),
+            // A handler may have turned its `ClientKey` into an `Option`, so any missing key may be the header.
+            ErrorKind::InvalidKey if lacks_key => (
+                "The key that identifies the request is missing",
+                "Send the Idempotency-Key header, or the ID that this endpoint requires, and keep it for every retry.",
             ),
             ErrorKind::InvalidKey => (
                 "The key that identifies the request is missing or not valid",

@@ -25,7 +25,7 @@ pub(crate) struct Address {
 
 impl Address {
     pub(crate) fn call(&self, request: &Arc<Received>) -> Call {
-        let call = self.operation.clone().key(&self.key).fingerprint(self.digest.to_hex().as_str());
+        let call = self.operation.clone().key(&self.key).fingerprint(self.digest.to_hex().as_str()).for_request();
         let request = Arc::clone(request);
         let former: Arc<dyn Former> = match self.outer_digest.as_deref() {
             None => request,

@@ -23,6 +23,9 @@ pub(crate) struct Options {
     pub(crate) recover_after: Option<Duration>,
     pub(crate) detach: Option<Detach>,
     pub(crate) tx: Option<Tx>,
+    /// Whether the function may run inside a call with `tx` although it has none.
+    pub(crate) is_outside_tx: bool,
+    pub(crate) is_unscoped: bool,
 }
 
 impl Options {
@@ -42,6 +45,9 @@ impl Options {
                  happened, `Ok(None)` if it did not, or `Err(…)` if that is unknown",
             ));
         }
+        if let (Some(_), Some(unscoped)) = (&args.scope, &args.unscoped) {
+            return Err(Error::new(unscoped.keyword.span(), "`scope` and `unscoped` cannot be used together"));
+        }
         check_durations(args)?;
         check_recover_after(args)?;
         Ok(Self {
@@ -57,6 +63,8 @@ impl Options {
             recover: args.recover.take().map(|arg| arg.value),
             recover_after: args.recover_after.take().map(|arg| arg.value.0),
             detach,
+            is_outside_tx: args.outside_tx.is_some() && tx.is_none(),
+            is_unscoped: args.unscoped.is_some(),
             tx,
         })
     }
@@ -73,6 +81,10 @@ fn check_tx_conflicts(args: &Args, is_callers: bool) -> Result<()> {
         (keyword(args.recover_after.as_ref()), rolled_back),
         (keyword(args.keep.as_ref()), "errors are rolled back; to store a permanent failure, return it inside `Ok`"),
         (keyword(args.reject.as_ref()), "every error is rolled back, so the key already accepts different arguments"),
+        (
+            keyword(args.outside_tx.as_ref().filter(|outside_tx| outside_tx.value.0.is_empty())),
+            "it is for a function without `tx` that is called from one with `tx`",
+        ),
         (
             keyword(args.detach.as_ref()).filter(|_| is_callers),
             "a spawned task cannot borrow the caller's transaction; take the pool instead, as in `db: &PgPool`",

@@ -104,35 +104,6 @@ fn tuple_literals_borrow_each_element_and_the_rest_is_borrowed_whole() {
 }
 
 #[test]
-fn the_constant_elements_of_a_key_are_marked() {
-    let is_marked = |element: TokenStream| {
-        let item = quote! { async fn f(a: A, b: B) -> R { todo!() } };
-        expand_to_line(quote!(name = "n", key = (#element, a)), item).contains("Constant")
-    };
-    for constant in [
-        quote!("invoice"),
-        quote!(-1),
-        quote!(&PREFIX),
-        quote!(Kind::Invoice as u8),
-        quote!((Kind::Invoice).as_str()),
-        quote!(Some("invoice")),
-        quote!("invoice".to_string()),
-    ] {
-        assert!(is_marked(constant.clone()), "{constant}");
-    }
-    for variable in [
-        quote!(&b.tenant),
-        quote!(b.tenant()),
-        quote!(Some(b)),
-        quote!(Tenant::current()),
-        quote!(context::TENANT.get()),
-        quote!(Kind::Invoice.of(b)),
-    ] {
-        assert!(!is_marked(variable.clone()), "{variable}");
-    }
-}
-
-#[test]
 fn an_argument_used_as_the_key_adds_its_own_fingerprint_unless_skipped() {
     let call = |args: TokenStream| {
         let item = quote! { async fn f(&self, a: A, b: B, c: C) -> R { todo!() } };

@@ -67,7 +67,7 @@ fn the_axum_example_returns_a_status_for_replays_conflicts_and_mismatches() {
         let layer = ("The Idempotency-Key was used for another request", "The Idempotency-Key is missing or not valid");
         let function = (
             "An earlier request for this operation had different parameters",
-            "The key that identifies the request is missing or not valid",
+            "The key that identifies the request is missing",
         );
         for (path, status, (mismatch, missing)) in [("/orders", 201, layer), ("/pickups", 200, function)] {
             let answer = |number: u8, grams: u32, is_replay: bool| {

@@ -13,6 +13,7 @@ mod group;
 mod keyless;
 mod late_replies;
 mod migration;
+mod nesting;
 mod overload;
 mod pgbouncer;
 mod polling;

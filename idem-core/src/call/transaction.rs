@@ -9,6 +9,7 @@ use super::Call;
 use super::attempt::Attempt;
 use super::record::Recorded;
 use super::run::Run;
+use super::shape::Storage;
 use crate::engine::Engine;
 use crate::error::Failure;
 use crate::protocol::CompleteReply;
@@ -108,7 +109,8 @@ impl Call {
         if let Some(engine) = &self.operation.engine {
             warn_if_in_memory(engine);
         }
-        let claiming = self.validate(false, true).map_err(|error| returns.refuse(error))?;
+        let storage = if tx.pool_id().is_some() { Storage::OwnTx } else { Storage::CallersTx };
+        let claiming = self.validate(false, storage).map_err(|error| returns.refuse(error))?;
         claiming.claim_in(tx).await.map_err(|early| early.into_reply(returns))
     }
 }

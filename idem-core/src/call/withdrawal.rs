@@ -12,6 +12,7 @@ use tokio::sync::SetOnce;
 
 use super::attempt::Attempt;
 use super::run::Run;
+use super::shape::Storage;
 use super::{Call, Operation};
 use crate::error::Error;
 use crate::key::Key;
@@ -121,7 +122,7 @@ impl Call {
     pub async fn has_record(mut self) -> Result<bool, Error> {
         // This makes the call list its locations even if it has only one.
         self.earlier.get_or_insert_default();
-        Box::pin(self.validate(false, false)?.has_record()).await
+        Box::pin(self.validate(false, Storage::Store)?.has_record()).await
     }
 }
 

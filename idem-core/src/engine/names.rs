@@ -43,7 +43,8 @@ impl Names {
         }
         // Functions from one macro call have the same location, so compare the sites themselves.
         if !ptr::eq(first, site) {
-            return Err(NameError { first: first.location, second: site.location });
+            let (first, second) = (first.location, site.location);
+            return Err(if first == second { NameError::Copied(first) } else { NameError::Shared { first, second } });
         }
         site.known_to.store(self.engine, Relaxed);
         Ok(())

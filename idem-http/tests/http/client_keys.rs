@@ -5,7 +5,7 @@ use std::cell::Cell;
 use axum::Router;
 use http::Request;
 use idem::call::{Fingerprint, InvalidKey, Key};
-use idem::http::{ClientKey, KeyHeader, Problem, parse_key};
+use idem::http::{ClientKey, IdempotencyLayer, KeyHeader, Problem, parse_key};
 use idem::{Engine, Error, ErrorKind, IdempotencyKey, idempotent};
 
 use crate::direct::call;
@@ -20,7 +20,7 @@ fn run() -> u32 {
 }
 
 fn key(text: &str) -> ClientKey {
-    parse_key([text]).expect("a valid key")
+    text.into()
 }
 
 fn missing() -> ClientKey {
@@ -37,7 +37,7 @@ async fn scoped(tenant: &str, key: &ClientKey) -> Result<u32, Error> {
     Ok(run())
 }
 
-#[idempotent(name = "paired", key = (tenant, key))]
+#[idempotent(name = "paired", key = (tenant, key), unscoped)]
 async fn paired(tenant: &str, key: ClientKey) -> Result<u32, Error> {
     Ok(run())
 }
@@ -54,7 +54,7 @@ async fn a_handler_cannot_pass_its_key_to_a_function_without_a_scope() {
         call(&app, request, "").await.assert_problem(500, "config");
     }
     let message = unscoped(key("1")).await.unwrap_err().to_string();
-    assert!(message.contains("`scope`") && message.contains("`key.shared()`"), "{message}");
+    assert!(message.contains("`scope`") && message.contains("`unscoped`"), "{message}");
     assert_eq!(RUNS.get(), 0);
 }
 
@@ -76,14 +76,14 @@ fn a_handler_of_actix_web_cannot_either() {
 }
 
 #[tokio::test]
-async fn no_wrapper_makes_a_clients_key_a_whole_key() {
+async fn any_key_that_contains_a_clients_key_needs_a_scope_or_unscoped() {
     #[idempotent(name = "field", key = request.0, skip_all)]
     async fn field(request: Wrapped) -> Result<u32, Error> {
         Ok(run())
     }
 
     idem::test_engine!();
-    let wrapped: [&dyn IdempotencyKey; 7] = [
+    let wrapped: [&dyn IdempotencyKey; 9] = [
         &key("a:1"),
         &Some(key("1")),
         &(key("1"),),
@@ -91,12 +91,15 @@ async fn no_wrapper_makes_a_clients_key_a_whole_key() {
         &Box::new(key("1")),
         &Wrapped(key("1")),
         &(key("1"), key("2")),
+        &("invoice", key("1")),
+        &(2027, key("1")),
     ];
     for (case, key) in wrapped.into_iter().enumerate() {
         let call = || Engine::current().operation(case.to_string()).key(key);
         let error = call().run(async |_| Ok::<_, Error>(())).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Config, "case {case}");
         assert_eq!(call().scope("acme").run(async |_| Ok::<_, Error>(())).await, Ok(()), "case {case}");
+        assert_eq!(call().unscoped().run(async |_| Ok::<_, Error>(())).await, Ok(()), "case {case}");
     }
     assert_eq!(field(Wrapped(key("1"))).await.unwrap_err().kind(), ErrorKind::Config);
 }
@@ -105,7 +108,7 @@ async fn no_wrapper_makes_a_clients_key_a_whole_key() {
 async fn a_constant_does_not_separate_tenants() {
     const PREFIX: &str = "invoice";
 
-    #[idempotent(name = "literal", key = ("invoice", 2, key))]
+    #[idempotent(name = "literal", key = (concat!("invoice", "s"), 2, key))]
     async fn literal(key: ClientKey) -> Result<u32, Error> {
         Ok(run())
     }
@@ -115,7 +118,7 @@ async fn a_constant_does_not_separate_tenants() {
         Ok(run())
     }
 
-    #[idempotent(name = "prefixed", key = (tenant, PREFIX, key))]
+    #[idempotent(name = "prefixed", key = (tenant, PREFIX, key), unscoped)]
     async fn prefixed(tenant: &str, key: ClientKey) -> Result<u32, Error> {
         Ok(run())
     }
@@ -147,6 +150,79 @@ async fn a_missing_or_invalid_header_is_no_key_even_in_a_tuple() {
         call(&app, request, "").await.assert_problem(400, "invalid_key");
     }
     assert_eq!((Key::of(&missing()), RUNS.get()), (Err(InvalidKey::Missing), 0));
+    assert_eq!(Key::of(&("acme", key(" "))), Err(InvalidKey::Blank));
+}
+
+#[tokio::test]
+async fn an_invalid_header_does_not_reach_the_handler_and_a_missing_one_is_named() {
+    #[idempotent(name = "text", key = ("order", key))]
+    async fn text(key: Option<String>) -> Result<u32, Error> {
+        Ok(run())
+    }
+
+    idem::test_engine!();
+    let handler = async |KeyHeader(key): KeyHeader| text(key.shared()).await.map(drop).map_err(Problem::from);
+    let app = Router::new().fallback(handler);
+    for header in ["a,b", "", &"a".repeat(256)] {
+        call(&app, Request::post("/").header("idempotency-key", header), "").await.assert_problem(400, "invalid_key");
+    }
+    for error in [text(None).await.unwrap_err(), scoped("acme", &missing()).await.unwrap_err()] {
+        assert!(Problem::from(error).detail().starts_with("Send the Idempotency-Key header"));
+    }
+    assert!(Problem::from(scoped(" ", &key("1")).await.unwrap_err()).detail().starts_with("Authenticate"));
+    assert_eq!(RUNS.get(), 0);
+}
+
+#[idempotent(name = "charge", key = order, at_most_once)]
+async fn charge(order: u32) -> Result<u32, Error> {
+    Ok(run())
+}
+
+#[tokio::test]
+async fn the_scope_of_a_clients_key_is_not_required_of_nested_calls() {
+    #[idempotent(name = "checkout", scope = tenant, key = key)]
+    async fn checkout(tenant: &str, key: ClientKey) -> Result<u32, Error> {
+        charge(1).await
+    }
+
+    idem::test_engine!();
+    let engine = Engine::current();
+    assert_eq!(checkout("acme", key("1")).await, Ok(1));
+    let in_scope = engine.operation("outer").scope("acme").key("1").run(async |_| checkout("acme", key("2")).await);
+    assert_eq!(in_scope.await.unwrap_err().operation(), "charge");
+
+    let layer = IdempotencyLayer::new(&engine, |_| Some("acme")).name("orders");
+    let app = Router::new().fallback(async || charge(2).await.map(drop).map_err(Problem::from)).layer(layer);
+    call(&app, Request::post("/").header("idempotency-key", "1"), "").await;
+    assert_eq!(RUNS.get(), 2);
+}
+
+#[tokio::test]
+async fn a_layers_retention_is_required_of_a_payment_with_and_without_a_header() {
+    idem::test_engine!();
+    let engine = Engine::current();
+    let policy = idem::Policy::inherit().retention(std::time::Duration::from_secs(30 * 86_400));
+    let layer = IdempotencyLayer::new(&engine, |_| Some("acme")).name("orders").policy(policy);
+    let app = Router::new().fallback(async || charge(1).await.map(drop).map_err(Problem::from)).layer(layer);
+    for request in [Request::post("/").header("idempotency-key", "1"), Request::post("/")] {
+        call(&app, request, "").await.assert_problem(500, "config");
+    }
+    assert_eq!(RUNS.get(), 0);
+}
+
+#[tokio::test]
+async fn a_layer_is_not_refused_inside_a_function() {
+    idem::test_engine!();
+    let engine = Engine::current();
+    let layer = IdempotencyLayer::shared(&engine).name("orders");
+    let app = Router::new().fallback(async || run().to_string()).layer(layer);
+    let outer = engine.operation("outer").scope("acme").key("1").run(async |_| {
+        for _ in 0..2 {
+            call(&app, Request::post("/").header("idempotency-key", "1".repeat(16)), "").await;
+        }
+        Ok::<_, Error>(RUNS.get())
+    });
+    assert_eq!(outer.await, Ok(1));
 }
 
 #[test]

@@ -223,3 +223,15 @@ fn detach_rejects_a_pattern_that_leaves_a_value_with_the_caller() {
         assert_accepted(quote!(key = id, detach), &with(&input));
     }
 }
+
+#[test]
+fn an_exemption_cannot_stand_beside_what_it_replaces() {
+    let item = quote! { async fn f(db: &Db, id: u8) -> R { todo!() } };
+    assert_rejected(quote!(key = id, scope = id, unscoped), &item, "`scope` and `unscoped` cannot be used together");
+    assert_rejected(quote!(name = "n", key = id, tx = db, outside_tx), &item, "`outside_tx` cannot be used with `tx`");
+    assert_accepted(quote!(key = id, outside_tx, unscoped), &item);
+
+    // The flag does not say which argument is a transaction, so it skips none.
+    let item = quote! { async fn f(db: &mut PgConnection, id: u8) -> R { todo!() } };
+    assert_rejected(quote!(key = id, skip(db), outside_tx), &item, "write `outside_tx(db)`");
+}

@@ -20,6 +20,7 @@ mod generics;
 mod guards;
 mod judged_errors;
 mod map_err;
+mod nesting;
 mod patterns;
 mod policies;
 mod recover;
