@@ -10,7 +10,7 @@ use crate::features::PORTABLE;
 use crate::{conda, links, readme};
 
 /// The latest release, and its libraries.
-pub(crate) const BASELINE: &str = "d0ed1a0e";
+pub(crate) const BASELINE: &str = "96e00536";
 const LIBRARIES: [&str; 8] =
     ["idem-core", "idem-http", "idem-postgres", "idem-queue", "idem-redis", "idem-rs", "idem-sqlite", "idem-testing"];
 

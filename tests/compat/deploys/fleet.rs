@@ -61,7 +61,7 @@ impl Fleet {
     /// Returns `None` if the test needs Postgres and is skipped.
     pub(crate) fn start(entry: Entry, migration: Migration) -> Option<Self> {
         let mut postgres = None;
-        if entry == Entry::Tx || migration == Migration::Move {
+        if matches!(entry, Entry::Tx | Entry::Nested) || migration == Migration::Move {
             let server = postgres.insert(Postgres::start_or_skip(&["fsync=off", "max_connections=200"])?);
             server.psql("CREATE TABLE bookings (id bigint)").unwrap();
         }

@@ -9,7 +9,7 @@ mod refund_protocol;
 mod refunds;
 
 use fleet::{Fleet, ORDERS};
-use protocol::Entry::{self, ClientKey, Function, Http, SecondEngine, Streams, Tx};
+use protocol::Entry::{self, ClientKey, Function, Http, Nested, SecondEngine, Streams, Tx};
 use protocol::Flaw::{BrokenUpload, NoPermission};
 use protocol::Layers;
 use protocol::Migration::{self, Move, Rename};
@@ -96,7 +96,6 @@ tests! {
     both_releases_share_transactions_with_a_fallback: upgrade(Tx, Rename, Switched);
     both_releases_share_a_stream: upgrade(Streams, Rename, Before);
     both_releases_share_http_routes: upgrade(Http(Layers::Routed), Rename, Before);
-    both_releases_share_a_layer_that_is_named_after_its_route: upgrade(Http(Layers::OneRoute), Rename, Before);
     both_releases_share_a_put_with_its_own_layer: upgrade(Http(Layers::NestedPut), Rename, Before);
     both_releases_share_http_without_a_route: upgrade(Http(Layers::Unrouted), Rename, Before);
     both_releases_share_http_with_nested_scopes: upgrade(Http(Layers::UserInTenant), Rename, Before);
@@ -104,6 +103,7 @@ tests! {
     both_releases_share_uncompared_uploads: upgrade(Http(Layers::Uncompared), Rename, Before);
     both_releases_share_the_functions_behind_a_second_engine: upgrade(SecondEngine, Rename, Before);
     both_releases_share_the_keys_of_clients: upgrade(ClientKey, Rename, Before);
+    both_releases_share_nested_calls: upgrade(Nested, Rename, Before);
     batches_share_a_table_with_the_previous_release: share_a_table();
 
     orders_run_once_in_every_phase_of_a_rename: migrate(Function, Rename);
@@ -111,7 +111,6 @@ tests! {
     orders_run_once_in_every_phase_of_a_tx_rename: migrate(Tx, Rename);
 
     a_rename_without_overlap_repeats_orders: skip_overlap(Function, Rename);
-    another_name_than_http_repeats_orders: skip_overlap(Http(Layers::Misnamed), Rename);
     a_move_without_overlap_repeats_orders: skip_overlap(Function, Move);
     a_tx_rename_without_overlap_repeats_orders: skip_overlap(Tx, Rename);
 }

@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 use std::{env, fs};
 
 /// The commit of the previous release.
-const PREVIOUS: &str = "d0ed1a0e";
+const PREVIOUS: &str = "96e00536";
 
 /// The environment variable in which xtask names the broker and driver features of the current build.
 const EXTRA_FEATURES: &str = "IDEM_EXTRA_FEATURES";

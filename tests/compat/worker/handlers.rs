@@ -1,17 +1,17 @@
 //! Orders as annotated functions that an HTTP handler calls.
 
 use axum::http::{Request, Response};
-use idem::http::parse_key;
+use idem::http::{ClientKey, IdempotencyLayer, parse_key};
 use idem::{Engine, idempotent, with_engine};
 use tower::{Layer, ServiceExt, service_fn};
 
 use crate::orders::{Failure, execute, pay, retry};
-use crate::release::{self, ClientKey};
+use crate::release::paired;
 
 /// Calls a function behind a layer on `engine`, while another engine is current. The request has no key, so only the
 /// function's record prevents a repeat.
 pub(crate) async fn behind_layer(engine: &Engine, order: u32, fails: bool) -> Result<(), Failure> {
-    let layer = release::use_own_engine(release::layer(engine, "acme", "http"));
+    let layer = IdempotencyLayer::new(engine, |_| Some("acme")).name("http").override_current_engine();
     let once = async || {
         let handler = service_fn(move |_| async move {
             let receipt = pay(order, fails).await?;
@@ -26,11 +26,6 @@ pub(crate) async fn behind_layer(engine: &Engine, order: u32, fails: bool) -> Re
 
 #[idempotent(name = "client.scoped", scope = "acme", key = key, skip(fails))]
 async fn scoped(key: ClientKey, order: u32, fails: bool) -> Result<String, Failure> {
-    execute(order, fails).await
-}
-
-#[idempotent(name = "client.paired", key = (tenant, key), skip(fails))]
-async fn paired(tenant: &str, key: ClientKey, order: u32, fails: bool) -> Result<String, Failure> {
     execute(order, fails).await
 }
 
@@ -52,7 +47,7 @@ pub(crate) async fn with_client_key(order: u32, fails: bool) -> Result<(), Failu
             0 => scoped(key, order, fails).await,
             1 => paired("acme", key, order, fails).await,
             2 => compared(key, order, fails).await,
-            _ => shared(release::share(key), order, fails).await,
+            _ => shared(key.shared(), order, fails).await,
         }
     };
     retry(order, once).await

@@ -10,38 +10,24 @@ use axum::http::{Method, Request, StatusCode};
 use axum::middleware::map_request;
 use axum::{Router, routing::any};
 use futures_util::stream::iter;
-use idem::{Engine, EngineBuilder};
+use idem::Engine;
+use idem::http::IdempotencyLayer;
 use tokio::sync::Notify;
 use tower::{Layer, ServiceExt};
 
 use crate::orders::{REPORT, execute};
 use crate::protocol::{Batch, Flaw, Layers};
-use crate::release::{self, layer};
 
-/// The name under which the previous release stores the records of an unnamed layer that sees the route.
-const ROUTE: &str = "POST/v1/orders/*";
-
-fn name(layers: Layers) -> &'static str {
-    match layers {
-        Layers::OneRoute => ROUTE,
-        Layers::Misnamed => "orders",
-        _ => "http",
-    }
-}
-
-pub(crate) fn with_fallback(builder: EngineBuilder, layers: Layers) -> EngineBuilder {
-    match layers {
-        Layers::OneRoute | Layers::Unrouted | Layers::NestedPut => builder,
-        _ => release::rename(builder, ROUTE, name(layers)),
-    }
+fn layer(engine: &Engine, scope: &'static str, name: &'static str) -> IdempotencyLayer {
+    IdempotencyLayer::new(engine, move |_| Some(scope)).name(name)
 }
 
 /// Sends the order through the layers, and retries conflicts.
 pub(crate) async fn call(engine: &Engine, layers: Layers, order: u32, &Batch { fails, flaw, .. }: &Batch) {
-    let tenant = layer(engine, "acme", name(layers));
+    let tenant = layer(engine, "acme", "http");
     let tenant = match layers {
         Layers::Uncompared => tenant.compare_nothing(),
-        Layers::NestedPut => release::ignore_put(tenant),
+        Layers::NestedPut => tenant.methods([Method::POST, Method::PATCH]),
         _ => tenant,
     };
     let authorize = map_request(move |request: Request<Body>| async move {
@@ -57,9 +43,9 @@ pub(crate) async fn call(engine: &Engine, layers: Layers, order: u32, &Batch { f
         execute(order, fails).await.map_err(|_| StatusCode::SERVICE_UNAVAILABLE)
     });
     let route = match layers {
-        Layers::Routed | Layers::OneRoute | Layers::Misnamed | Layers::Unrouted | Layers::Uncompared => route,
+        Layers::Routed | Layers::Unrouted | Layers::Uncompared => route,
         Layers::NestedPut => route.layer(layer(engine, "ada", "PUT/v1/orders/*").methods([Method::PUT])),
-        Layers::UserInTenant => route.layer(layer(engine, "ada", name(layers))),
+        Layers::UserInTenant => route.layer(layer(engine, "ada", "http")),
         Layers::CloneWithPolicy => {
             let inner = tenant.clone().policy(engine.policy().retention(Duration::from_secs(7200)));
             route.layer::<_, Infallible>(inner).layer(authorize)

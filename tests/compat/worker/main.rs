@@ -4,6 +4,7 @@
 
 mod handlers;
 mod http;
+mod nested;
 mod orders;
 mod protocol;
 mod refund_protocol;

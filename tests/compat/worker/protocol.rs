@@ -13,16 +13,13 @@ pub(crate) enum Entry {
     SecondEngine,
     /// A handler passes its request's key to the function.
     ClientKey,
+    /// Another annotated function calls the function.
+    Nested,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Layers {
-    /// The layer is named `http`, with a fallback from its route, as are those below unless they say otherwise.
     Routed,
-    /// The layer is named after its route, and needs no fallback.
-    OneRoute,
-    /// The layer has a name that the previous release does not look for.
-    Misnamed,
     Unrouted,
     /// A `PUT` has a layer of its own inside the router's.
     NestedPut,

@@ -6,12 +6,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use idem::postgres::PostgresStore;
-use idem::{Engine, RedisStore, idempotent};
+use idem::{Attempt, Engine, ProviderReply, RedisStore, idempotent};
 use sqlx::PgPool;
 
 use crate::orders::Failure;
 use crate::refund_protocol::{Fault, Request};
-use crate::release;
 
 /// Its ledger has a line for each request, with the refund's number, the provider key and what became of it.
 struct Provider {
@@ -73,7 +72,12 @@ async fn refund(provider: &Provider, number: u32, fault: Option<Fault>) -> Resul
     if let Some(refund) = provider.find(number)? {
         return Ok(refund);
     }
-    release::send_refund(|key| provider.send(number, key, fault)).await
+    let classify = |error: &Failure| match error.to_string().as_str() {
+        "failed" => ProviderReply::Failed,
+        _ => ProviderReply::Unknown,
+    };
+    let send = async |key| provider.send(number, key, fault);
+    Attempt::current().with_stable_provider_key("production/refund", send, classify).await
 }
 
 /// Answers each line of standard input with a result, or with the kind of an error.

@@ -1,43 +1,33 @@
 //! The code that differs between the releases, as the current one writes it. `previous/release.rs` has the same items.
+//!
+//! Each function has the option that the changelog gives for keeping its records.
 
-use axum::http::Method;
-use idem::http::IdempotencyLayer;
-use idem::{Attempt, Engine, EngineBuilder, Fallback, ProviderReply};
+use idem::http::ClientKey;
+use idem::idempotent;
 
-use crate::orders::Failure;
+use crate::orders::{Failure, execute};
 
-/// Sends a refund with a provider key.
-pub(crate) async fn send_refund(send: impl FnOnce(String) -> Result<String, Failure>) -> Result<String, Failure> {
-    let classify = |error: &Failure| match error.to_string().as_str() {
-        "failed" => ProviderReply::Failed,
-        _ => ProviderReply::Unknown,
-    };
-    Attempt::current().with_stable_provider_key("production/refund", async |key| send(key), classify).await
+#[idempotent(name = "client.paired", key = (tenant, key), skip(fails), unscoped)]
+pub(crate) async fn paired(tenant: &str, key: ClientKey, order: u32, fails: bool) -> Result<String, Failure> {
+    execute(order, fails).await
 }
 
-/// Returns a layer that has no name in the previous release.
-pub(crate) fn layer(engine: &Engine, scope: &'static str, name: &'static str) -> IdempotencyLayer {
-    IdempotencyLayer::new(engine, move |_| Some(scope)).name(name)
+#[idempotent(name = "nested.in_tx", key = order, skip(fails), outside_tx)]
+pub(crate) async fn inside_tx(order: u32, fails: bool) -> Result<String, Failure> {
+    execute(order, fails).await
 }
 
-/// Lets a layer called `name` find the records that an unnamed one has stored under `route`.
-pub(crate) fn rename(builder: EngineBuilder, route: &'static str, name: &'static str) -> EngineBuilder {
-    builder.fallback(Fallback::new().renamed(route, name))
+#[idempotent(name = "nested.in_scope", key = order, skip(fails), unscoped)]
+pub(crate) async fn inside_scope(order: u32, fails: bool) -> Result<String, Failure> {
+    execute(order, fails).await
 }
 
-/// Leaves a `PUT` to an inner layer.
-pub(crate) fn ignore_put(layer: IdempotencyLayer) -> IdempotencyLayer {
-    layer.methods([Method::POST, Method::PATCH])
+#[idempotent(name = "nested.in_job", key = order, skip(fails), at_most_once, reject = |_| true, retention = "1d")]
+pub(crate) async fn inside_job(order: u32, fails: bool) -> Result<String, Failure> {
+    execute(order, fails).await
 }
 
-/// Lets the handler's functions use the layer's engine.
-pub(crate) fn use_own_engine(layer: IdempotencyLayer) -> IdempotencyLayer {
-    layer.override_current_engine()
-}
-
-pub(crate) type ClientKey = idem::http::ClientKey;
-
-/// Prepares a key for a function without a scope.
-pub(crate) fn share(key: ClientKey) -> Option<String> {
-    key.shared()
+#[idempotent(name = "previous_worker::release::unnamed", key = order, skip(fails))]
+pub(crate) async fn unnamed(order: u32, fails: bool) -> Result<String, Failure> {
+    execute(order, fails).await
 }

@@ -10,7 +10,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 
 use crate::orders::{self, REPORT};
 use crate::protocol::{Batch, Config, Entry, Migration, Phase};
-use crate::{handlers, http, streams};
+use crate::{handlers, http, nested, streams};
 
 fn engine(config: &Config, pool: Option<&PgPool>) -> Engine {
     let redis = || RedisStore::from_url(&config.redis).expect("a URL");
@@ -32,7 +32,6 @@ fn engine(config: &Config, pool: Option<&PgPool>) -> Engine {
         Phase::Overlap => builder.fallback(fallback().overlap()),
         Phase::Switched => builder.fallback(fallback()),
     };
-    let builder = if let Entry::Http(layers) = config.entry { http::with_fallback(builder, layers) } else { builder };
     // The lease outlasts the test, so an abandoned claim is a stall and never a takeover.
     let policy = Policy::new().lease(Duration::from_secs(600));
     builder.policy(policy).store_timeout(Duration::from_secs(30)).build().expect("an engine")
@@ -48,6 +47,9 @@ async fn handle(config: &Config, engine: &Engine, pool: Option<&PgPool>, batch: 
             drop(join_all(all.map(|&order| handlers::behind_layer(engine, order, batch.fails))).await)
         }
         Entry::ClientKey => drop(join_all(all.map(|&order| handlers::with_client_key(order, batch.fails))).await),
+        Entry::Nested => {
+            drop(join_all(all.map(|&order| nested::call(pool.expect("Postgres"), order, batch.fails))).await)
+        }
         Entry::Function | Entry::Tx => {
             let pool = pool.filter(|_| config.entry == Entry::Tx);
             join_all(all.map(|&order| orders::call(pool, is_renamed, order, batch.fails))).await;

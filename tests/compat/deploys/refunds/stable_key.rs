@@ -1,4 +1,4 @@
-//! A refund with `with_stable_provider_key` beside 0.1.21, whose refund has `with_provider_key`.
+//! A refund with `with_stable_provider_key` beside the previous release.
 
 use std::fs;
 use std::time::Duration;
@@ -81,9 +81,6 @@ fn upgrade_and_roll_back(url: &str, skip: Skip<'_>) {
         }
 
         let failed = begin(first, Fault::ServerError);
-        if first == Old {
-            assert_eq!(failed.retry_after_the_wait(New), "failed", "the old release has left no mark");
-        }
         failed.settle(last, &["failed", "paid"]);
     }
 

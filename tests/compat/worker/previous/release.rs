@@ -1,39 +1,31 @@
 //! The code that differs between the releases, as the previous one writes it. It replaces `../release.rs`.
 
-use idem::http::IdempotencyLayer;
-use idem::{Attempt, Engine, EngineBuilder};
+use idem::http::ClientKey;
+use idem::idempotent;
 
-use crate::orders::Failure;
+use crate::orders::{Failure, execute};
 
-/// Sends a refund with a provider key.
-#[expect(deprecated, reason = "a process that still uses this method must run beside the current code")]
-pub(crate) async fn send_refund(send: impl FnOnce(String) -> Result<String, Failure>) -> Result<String, Failure> {
-    Attempt::current().with_provider_key("production/refund", async |key| send(key), |_| false).await
+#[idempotent(name = "client.paired", key = (tenant, key), skip(fails))]
+pub(crate) async fn paired(tenant: &str, key: ClientKey, order: u32, fails: bool) -> Result<String, Failure> {
+    execute(order, fails).await
 }
 
-/// Returns a layer without a name.
-pub(crate) fn layer(engine: &Engine, scope: &'static str, _: &'static str) -> IdempotencyLayer {
-    IdempotencyLayer::new(engine, move |_| Some(scope))
+#[idempotent(name = "nested.in_tx", key = order, skip(fails))]
+pub(crate) async fn inside_tx(order: u32, fails: bool) -> Result<String, Failure> {
+    execute(order, fails).await
 }
 
-/// An unnamed layer needs no fallback.
-pub(crate) fn rename(builder: EngineBuilder, _: &'static str, _: &'static str) -> EngineBuilder {
-    builder
+#[idempotent(name = "nested.in_scope", key = order, skip(fails))]
+pub(crate) async fn inside_scope(order: u32, fails: bool) -> Result<String, Failure> {
+    execute(order, fails).await
 }
 
-/// The layer ignores a `PUT` by default.
-pub(crate) fn ignore_put(layer: IdempotencyLayer) -> IdempotencyLayer {
-    layer
+#[idempotent(name = "nested.in_job", key = order, skip(fails), at_most_once, reject = |_| true)]
+pub(crate) async fn inside_job(order: u32, fails: bool) -> Result<String, Failure> {
+    execute(order, fails).await
 }
 
-/// The handler's functions use the layer's engine by default.
-pub(crate) fn use_own_engine(layer: IdempotencyLayer) -> IdempotencyLayer {
-    layer
-}
-
-pub(crate) type ClientKey = Option<String>;
-
-/// Any function accepts the key.
-pub(crate) fn share(key: ClientKey) -> Option<String> {
-    key
+#[idempotent(key = order, skip(fails))]
+pub(crate) async fn unnamed(order: u32, fails: bool) -> Result<String, Failure> {
+    execute(order, fails).await
 }
