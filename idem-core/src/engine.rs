@@ -139,9 +139,9 @@ impl Engine {
     /// Within that time, a connection to Redis that times out is tried once more, whereas a refused one fails at once.
     /// A custom store is checked only if it implements `Store::ready` or `RecordStore::check_ready`.
     ///
-    /// If Redis evicts records, the check fails if the engine's policy has [`at_most_once`](Policy::at_most_once) or
-    /// [`OnCrash::Refuse`], and otherwise logs a warning. It cannot see the policy of a function or a layer, so pass
-    /// that to [`preflight_for`](Self::preflight_for). A fallback's store may evict records.
+    /// If Redis may lose records, because it evicts them or has neither an AOF nor a replica, the check fails if the
+    /// engine's policy has [`at_most_once`](Policy::at_most_once) or [`OnCrash::Refuse`]. It cannot see the policy of a
+    /// function or a layer, so pass that to [`preflight_for`](Self::preflight_for). A fallback's store is exempt.
     ///
     /// The check fails if the server's version, settings or permissions rule out the engine's
     /// [`claim_durability`](Policy::claim_durability), but not if a replica is down.
@@ -181,7 +181,8 @@ impl Engine {
     async fn check_stores(&self, policy: Policy) -> Result<(), NotReady> {
         let deadline = tokio::time::Instant::now() + READY_TIMEOUT;
         if let Err(cause) = self.store().ready(deadline).await
-            && !(policy.get_on_crash() == OnCrash::Rerun && matches!(cause.downcast_ref(), Some(Flaw::Evicts(_))))
+            && !(policy.get_on_crash() == OnCrash::Rerun
+                && matches!(cause.downcast_ref(), Some(Flaw::MayLoseRecords(_))))
         {
             return Err(cause.into());
         }

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use redis::Value;
+use redis::{Cmd, Value};
 
 use crate::error::RequestError;
 use crate::mistakes;
@@ -21,6 +21,69 @@ pub(crate) enum Expected {
     /// The primary that the sentinels name.
     Primary,
     Sentinel,
+}
+
+/// The sections that have a server's settings.
+const SETTINGS: [&str; 2] = ["memory", "persistence"];
+/// The sections that identify a server and reveal its incidents.
+const IDENTITY: [&str; 3] = ["server", "replication", "stats"];
+
+/// The field that stands in for the section `memory` if the server replies with `NOPERM`.
+const NO_MEMORY_PERMISSION: &str = "idem_no_memory_permission";
+
+/// Returns the `INFO` command for one section. Redis 6.2 accepts only one at a time.
+pub(crate) fn command(section: &str) -> Cmd {
+    redis::cmd("INFO").arg(section).take()
+}
+
+/// Returns the commands that describe a server. [`Sections::read`] takes their replies.
+pub(crate) fn commands() -> impl Iterator<Item = Cmd> {
+    SETTINGS.into_iter().map(command).chain(identity_commands())
+}
+
+/// Returns the [`commands`] without those for the settings. [`read_identity`] takes their replies.
+pub(crate) fn identity_commands() -> impl Iterator<Item = Cmd> {
+    IDENTITY.into_iter().map(command)
+}
+
+/// Takes one reply for each of the [`identity_commands`], and returns `None` if the server has denied one.
+pub(crate) fn read_identity(
+    replies: &mut impl Iterator<Item = Result<Value, RequestError>>,
+) -> Result<Option<Info>, RequestError> {
+    match replies.take(IDENTITY.len()).map(|reply| reply.map(text)).collect() {
+        Ok(identity) => Ok(Some(Info(identity))),
+        Err::<_, RequestError>(error) if error.is_denied() => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// The replies to [`commands`]. An ACL can permit each section separately, so a denied one does not hide the settings.
+pub(crate) struct Sections {
+    settings: String,
+    /// `None` if the server has denied one of these sections.
+    pub(crate) identity: Option<Info>,
+}
+
+impl Sections {
+    /// Takes one reply for each of the [`commands`]. Fails if one is an error other than a denial.
+    pub(crate) fn read(replies: &mut impl Iterator<Item = Result<Value, RequestError>>) -> Result<Self, RequestError> {
+        let mut settings = String::new();
+        for (section, reply) in SETTINGS.into_iter().zip(&mut *replies) {
+            match reply {
+                Ok(reply) => settings.push_str(&text(reply)),
+                Err(RequestError::Code("NOPERM")) if section == "memory" => {
+                    settings.extend([NO_MEMORY_PERMISSION, ":1\n"]);
+                }
+                Err(error) if error.is_denied() => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(Self { settings, identity: read_identity(replies)? })
+    }
+
+    pub(crate) fn into_info(self) -> Info {
+        Info(format!("{}\n{}", self.identity.unwrap_or_default().0, self.settings))
+    }
 }
 
 /// Returns a field of an `INFO` reply.
@@ -70,14 +133,37 @@ impl Info {
         self.field("maxmemory_policy").filter(|policy| *policy != "noeviction")
     }
 
-    /// Whether the server is known to evict records when it is full. Without a `maxmemory`, it is never full.
+    /// Whether the server evicts records when it is full. Some managed services enforce a limit that they don't report,
+    /// so only an explicit `maxmemory:0` means that there is none.
     pub(crate) fn evicts(&self) -> bool {
-        self.eviction_policy().is_some() && self.number("maxmemory").is_some_and(|bytes| bytes > 0)
+        self.eviction_policy().is_some() && self.number("maxmemory") != Some(0)
+    }
+
+    /// Whether the user's ACL, rather than the server, hides the eviction policy.
+    pub(crate) fn lacks_memory_permission(&self) -> bool {
+        self.field(NO_MEMORY_PERMISSION).is_some()
     }
 
     /// Whether the server is known to be a primary whose recent writes exist only in its memory.
+    ///
+    /// A promoted replica has no replica either, until the old primary returns. Calls must continue meanwhile, so a
+    /// server that has replicated does not count. Nor does Amazon's service with a transaction log of its own.
     pub(crate) fn is_volatile(&self) -> bool {
-        !self.is_replica() && ["aof_enabled", "connected_slaves"].iter().all(|name| self.number(name) == Some(0))
+        let has_own_log = self.field("os") == Some("Amazon MemoryDB");
+        let is_alone = self.are_zero(["aof_enabled", "connected_slaves"]) && !self.is_replica();
+        is_alone && !has_own_log && self.has_never_replicated()
+    }
+
+    fn has_never_replicated(&self) -> bool {
+        let Some(offset) = self.number("master_repl_offset") else { return false };
+        // The offset alone does not tell. It is still 0 in a pair that has had no write, which has a backlog, however.
+        // From Redis 7.0, it also rises when a server drops expired keys from its snapshot at startup.
+        self.number("repl_backlog_active") != Some(1)
+            && (offset == 0 || self.are_zero(["total_net_repl_input_bytes", "total_net_repl_output_bytes"]))
+    }
+
+    fn are_zero(&self, names: [&str; 2]) -> bool {
+        names.iter().all(|name| self.number(name) == Some(0))
     }
 
     /// Whether the server's version supports `SET … IFEQ`. Simply trying the command would send the result twice

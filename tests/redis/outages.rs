@@ -227,6 +227,7 @@ async fn a_timeout_on_an_open_connection_is_ambiguous() {
 #[tokio::test]
 async fn a_loading_server_is_unavailable_and_replays_once_it_has_loaded() {
     let started = RedisServer::builder()
+        .without_aof()
         .args(["--rdbcompression", "no", "--key-load-delay", "100000"])
         .args(["--loading-process-events-interval-bytes", "1024"])
         .start();

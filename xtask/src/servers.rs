@@ -35,6 +35,7 @@ const MODULES: &[&str] = &[
     "completion::",
     "conformance::",
     "durability::",
+    "eviction::persistence::",
     "full::",
     "incidents::flushes::",
     "listing::",

@@ -48,7 +48,7 @@ struct Sample {
 }
 
 pub(crate) fn measure(runtime: &Runtime, rounds: usize) -> Result<Bursts, Failure> {
-    let server = RedisServer::start()?;
+    let server = RedisServer::builder().without_aof().start()?;
     let mut samples = [Vec::new(), Vec::new()];
     for at in (0..rounds).flat_map(|_| 0..SIZES.len()) {
         eprintln!("  a burst of {} calls", SIZES[at]);

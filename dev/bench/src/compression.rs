@@ -28,7 +28,7 @@ pub(crate) struct Compression {
 }
 
 pub(crate) fn measure(runtime: &Runtime, plan: Plan) -> Result<Compression, Failure> {
-    let server = RedisServer::start()?;
+    let server = RedisServer::builder().without_aof().start()?;
     let mut rng = StdRng::seed_from_u64(1);
     let invoices: Arc<[Value]> = (0..256).map(|_| invoice(&mut rng)).collect();
     let with_policy = |policy| {

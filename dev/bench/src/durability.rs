@@ -33,8 +33,8 @@ struct Row {
 }
 
 pub(crate) fn measure(runtime: &Runtime, plan: Plan) -> Result<Levels, Failure> {
-    let primary = RedisServer::builder().option("repl-diskless-sync-delay", "0").start()?;
-    let replica = RedisServer::start()?;
+    let primary = RedisServer::builder().without_aof().option("repl-diskless-sync-delay", "0").start()?;
+    let replica = RedisServer::builder().without_aof().start()?;
     replica.accepts(&["REPLICAOF", "127.0.0.1", &primary.port().to_string()])?;
     if !wait_until(Duration::from_secs(30), || replica.is_in_sync()) {
         return Err("the replica did not synchronize".into());

@@ -126,7 +126,7 @@ fn run(args: &Args) -> Result<(), Failure> {
     let plan = if args.quick { Plan::QUICK } else { Plan::FULL };
     let records = if args.quick { many_keys::QUICK_MANY } else { many_keys::MANY };
     let sections = if args.only.is_empty() { Section::value_variants() } else { &args.only };
-    let server = RedisServer::start()?;
+    let server = RedisServer::builder().without_aof().start()?;
     let runtime = Runtime::new()?;
     install_recorder()?;
     idem::install(Engine::new(RedisStore::from_url(&server.url())?))?;

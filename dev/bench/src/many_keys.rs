@@ -60,7 +60,7 @@ pub(crate) struct Filled {
 
 impl Filled {
     pub(crate) fn start(runtime: &Runtime, keys: usize) -> Result<Self, Failure> {
-        let server = RedisServer::start()?;
+        let server = RedisServer::builder().without_aof().start()?;
         let engine = Engine::new(RedisStore::from_url(&server.url())?);
         runtime.block_on(call(&engine, "first".to_owned()))?;
         let before = used_memory(&server)?;

@@ -48,7 +48,7 @@ struct Memory {
 }
 
 pub(crate) fn measure(runtime: &Runtime, plan: Plan) -> Result<Report, Failure> {
-    let server = RedisServer::start()?;
+    let server = RedisServer::builder().without_aof().start()?;
     let count = u32::try_from(plan.round.as_millis())? * MESSAGES_PER_ROUND_MILLISECOND;
     effect::set_result_bytes(effect::KEY_BYTES);
     runtime.block_on(idem::with_engine(Engine::new(RedisStore::from_url(&server.url())?), async {

@@ -14,6 +14,7 @@ use axum::routing::post;
 use axum::{Extension, Json, Router};
 use idem::http::IdempotencyLayer;
 use idem::postgres::PostgresStore;
+use idem::redis::RedisStoreBuilder;
 use idem::{Attempt, Engine, OnUnrecorded, Outcome, RedisStore, SqliteStore, idempotent};
 use serde::{Deserialize, Serialize};
 use sqlx::postgres::PgPoolOptions;
@@ -216,6 +217,8 @@ fn connect(Args { setup, options, worker, urls, .. }: &Args) -> Result<(Vec<Engi
         // With the default timeout, calls would outlast the faults instead of failing.
         Setup::Sqlite => options.engine(*setup, SqliteStore::open(&urls[0])?).store_timeout(Duration::from_secs(1)),
         Setup::Migration => return Ok((rollout::engines(&urls[0], &urls[urls.len() - 1], options)?, None)),
+        // This setup loses its data on purpose.
+        Setup::Redis => options.engine(*setup, RedisStoreBuilder::from_url(&urls[0])?.allow_data_loss().build()?),
         _ => options.engine(*setup, RedisStore::from_url(&urls[0])?),
     };
     Ok((vec![builder.build()?], setup.is_transactional().then(pool).transpose()?))

@@ -21,13 +21,14 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts a cluster and waits until every node has the complete slot map.
+    /// Starts a cluster and waits until every node has the complete slot map. If every primary gets a replica, the
+    /// nodes have no AOF.
     ///
     /// # Panics
     ///
     /// If the nodes don't form a cluster within a minute.
     pub fn start(masters: usize, replicas: usize) -> Result<Self, Error> {
-        let start = |count| (0..count).map(|_| node()).collect::<Result<Vec<_>, _>>();
+        let start = |count| (0..count).map(|_| node(replicas < masters)).collect::<Result<Vec<_>, _>>();
         let cluster = Self { masters: start(masters)?, replicas: start(replicas)? };
         for (at, primary) in cluster.masters.iter().enumerate() {
             let slots = (at * SLOTS / masters..(at + 1) * SLOTS / masters).map(|slot| slot.to_string());
@@ -131,8 +132,9 @@ impl Cluster {
     }
 }
 
-fn node() -> Result<RedisServer, Error> {
-    RedisServer::builder()
+fn node(has_aof: bool) -> Result<RedisServer, Error> {
+    let builder = if has_aof { RedisServer::builder() } else { RedisServer::builder().without_aof() };
+    builder
         .option("cluster-enabled", "yes")
         .option("cluster-node-timeout", NODE_TIMEOUT_MS)
         // Losing a primary must affect only its own slots.

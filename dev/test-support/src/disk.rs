@@ -24,7 +24,7 @@ impl Disk {
     /// Returns a builder for a server whose AOF is on this disk.
     pub fn server(&self) -> Builder {
         RedisServer::builder()
-            .option("appendonly", "yes")
+            .option("appendfsync", "everysec")
             .env("LD_PRELOAD", &self.0.path().join("disk.so").to_string_lossy())
             .env("IDEM_DISK_STALL", &self.0.path().join("stall").to_string_lossy())
     }

@@ -25,6 +25,9 @@ const START_LIMIT: Duration = Duration::from_secs(30);
 const DIR_PREFIX: &str = "idem-redis-";
 /// A file system in memory, on Linux.
 const TMPFS: &str = "/dev/shm";
+/// An AOF, without which idem refuses calls that must not repeat. The page cache survives a killed process, so an fsync
+/// or a rewrite would only make tests depend on the disk's speed.
+const PERSISTENCE: [&str; 6] = ["--appendonly", "yes", "--appendfsync", "no", "--auto-aof-rewrite-percentage", "0"];
 
 /// Returns the path in `IDEM_REDIS_SERVER`, or else a `redis-server` on `PATH` or in the usual places, or else a
 /// `valkey-server`. The variable is not validated, so a wrong path causes an error instead of a silent fallback.
@@ -76,9 +79,14 @@ impl Builder {
         self
     }
 
-    /// Sets one configuration directive, such as `("appendonly", "yes")`.
+    /// Sets one configuration directive, such as `("appendfsync", "always")`.
     pub fn option(self, name: &str, value: &str) -> Self {
         self.args([format!("--{name}").as_str(), value])
+    }
+
+    /// Restores Redis's own defaults for the AOF, so that the server loses its data when it is killed.
+    pub fn without_aof(self) -> Self {
+        self.option("appendonly", "no").option("appendfsync", "everysec")
     }
 
     /// Sets the text of the configuration file, which arguments override. Redis Sentinel requires one, and rewrites it.
@@ -144,14 +152,15 @@ impl Builder {
 }
 
 impl RedisServer {
-    /// Starts a server with no options and no persistence.
+    /// Starts a server that has an AOF, but never calls fsync for a write.
     pub fn start() -> Result<Self, Error> {
         Self::builder().start()
     }
 
     /// Returns a builder. Set its options, then call [`Builder::start`].
     pub fn builder() -> Builder {
-        Builder { program: None, config: None, args: Vec::new(), envs: Vec::new(), start_limit: START_LIMIT }
+        let args = PERSISTENCE.map(str::to_owned).into();
+        Builder { program: None, config: None, args, envs: Vec::new(), start_limit: START_LIMIT }
     }
 
     /// Returns `redis://127.0.0.1:<port>`, which stays the same across restarts.

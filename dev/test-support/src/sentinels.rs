@@ -23,13 +23,15 @@ pub struct Sentinels {
 }
 
 impl Sentinels {
-    /// Starts them all, and waits until each sentinel knows all others.
+    /// Starts them all, and waits until each sentinel knows all others. If the primary gets a replica, the servers have
+    /// no AOF.
     ///
     /// # Panics
     ///
     /// If they don't find each other within a minute.
     pub fn start(replicas: usize) -> Result<Self, Error> {
-        let server = || RedisServer::builder().option("repl-diskless-sync-delay", "0").start();
+        let builder = || if replicas == 0 { RedisServer::builder() } else { RedisServer::builder().without_aof() };
+        let server = || builder().option("repl-diskless-sync-delay", "0").start();
         let primary = server()?;
         let replicas = (0..replicas).map(|_| server()).collect::<Result<Vec<_>, _>>()?;
         for replica in &replicas {

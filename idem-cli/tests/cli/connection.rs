@@ -22,7 +22,8 @@ fn help_needs_no_store_and_commands_have_no_default_one() {
 
 #[test]
 fn doctor_fails_unless_the_requirements_are_met() {
-    let (server, _, shell) = redis();
+    let server = RedisServer::builder().without_aof().start().unwrap();
+    let shell = Shell::new(server.url());
     assert_eq!(shell.json("idem doctor --require full_memory")[0]["faults"]["server_crash"]["grade"], "loses");
     shell.prints(5, "idem doctor --require full_memory,server_crash", "survive: server_crash\n");
     shell.exits(2, "idem doctor --require meteor");

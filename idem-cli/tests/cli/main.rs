@@ -16,5 +16,6 @@ mod mistakes;
 mod prefixes;
 mod reading;
 mod redrive;
+mod refusals;
 mod sqlite;
 mod support;

@@ -34,7 +34,7 @@ impl Engine {
     /// # Errors
     ///
     /// Returns [`NotReady`] if the store is unreachable, denies a command that calls need, would refuse new keys
-    /// because it evicts records, or cannot provide the durability level until its setup changes.
+    /// because it may lose records, or cannot provide the durability level until its setup changes.
     ///
     /// # Cancellation
     ///

@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 
 use futures_util::FutureExt as _;
 use redis::aio::MultiplexedConnection;
-use redis::{Cmd, Pipeline, Value};
+use redis::{Pipeline, Value};
 
 use super::endpoint::Endpoint;
 use crate::error::RequestError;
 use crate::flushes::Flushes;
 use crate::incidents::Incidents;
-use crate::info::{Expected, Info, text};
+use crate::info::{self, Expected, Info, Sections};
 
 /// How long connecting may take. A pool's own timeout, 1 s by default, may end it sooner.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -178,36 +178,21 @@ async fn watch_for_block<F: Future>(work: F) -> (F::Output, bool) {
     }
 }
 
-/// Returns the `INFO` command for one section. Redis 6.2 accepts only one at a time.
-pub(super) fn info_command(section: &str) -> Cmd {
-    redis::cmd("INFO").arg(section).take()
-}
-
-/// Returns the commands whose replies identify a server and reveal its incidents.
-pub(super) fn info_commands() -> [Cmd; 3] {
-    ["server", "replication", "stats"].map(info_command)
-}
-
 async fn describe(client: &mut MultiplexedConnection) -> Result<Info, RequestError> {
-    let optional = ["memory", "persistence"].map(info_command);
-    let optional_count = optional.len();
-    let mut sections = Pipeline::new();
-    for command in optional.into_iter().chain(info_commands()) {
-        sections.add_command(command);
+    let mut pipeline = Pipeline::new();
+    for command in info::commands() {
+        pipeline.add_command(command);
     }
-    let replies = client.send_packed_commands(&sections, 0, sections.len()).await;
-    // An ACL can permit each section separately, so a denied section must not hide the other group.
-    let mut settings = String::new();
-    let info = replies.and_then(|all| {
-        let mut all = all.into_iter().map(|reply| reply.extract_error().map(text));
-        settings.extend(all.by_ref().take(optional_count).flatten());
-        all.collect()
-    });
-    let identity = match info.map_err(|error| RequestError::from_connect(&error)) {
-        Err(error) if error.is_denied() => describe_without_info(client).await?,
-        info => Info(info?),
+    let classify = |error| RequestError::from_connect(&error);
+    let replies = match client.send_packed_commands(&pipeline, 0, pipeline.len()).await {
+        Ok(replies) => replies.into_iter().map(|reply| reply.extract_error().map_err(classify)).collect(),
+        Err(error) => vec![Err(classify(error)); pipeline.len()],
     };
-    Ok(Info(format!("{}\n{settings}", identity.0)))
+    let mut sections = Sections::read(&mut replies.into_iter())?;
+    if sections.identity.is_none() {
+        sections.identity = Some(describe_without_info(client).await?);
+    }
+    Ok(sections.into_info())
 }
 
 async fn describe_without_info(client: &mut MultiplexedConnection) -> Result<Info, RequestError> {

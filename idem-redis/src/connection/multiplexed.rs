@@ -17,6 +17,7 @@ use super::pipeline::Queue;
 use super::waits::Waits;
 use crate::error::RequestError;
 use crate::info::Info;
+use crate::risks::KnownRisks;
 
 /// Once this many requests are in flight, further commands are queued for pipelining. With fewer requests, queueing
 /// would only add latency.
@@ -48,10 +49,7 @@ struct State {
     has_fast_claim: AtomicBool,
     has_ifeq: AtomicBool,
     has_commandstats: AtomicBool,
-    evicts: AtomicBool,
-    /// Whether the periodic check has skipped this connection since `evicts` was set.
-    is_eviction_stale: AtomicBool,
-    is_volatile: bool,
+    risks: KnownRisks,
     open: Gauge,
 }
 
@@ -80,9 +78,7 @@ impl Connection {
             has_fast_claim: AtomicBool::new(true),
             has_ifeq: AtomicBool::new(info.has_ifeq()),
             has_commandstats: AtomicBool::new(true),
-            evicts: AtomicBool::new(info.evicts()),
-            is_eviction_stale: AtomicBool::new(false),
-            is_volatile: info.is_volatile(),
+            risks: KnownRisks::new(&info),
             info,
             open,
         }))
@@ -203,28 +199,13 @@ impl Connection {
         self.0.has_ifeq.store(false, Ordering::Relaxed);
     }
 
-    /// Whether the server evicted records when it was last queried.
-    pub(crate) fn evicts(&self) -> bool {
-        self.0.evicts.load(Ordering::Relaxed)
+    pub(crate) fn risks(&self) -> &KnownRisks {
+        &self.0.risks
     }
 
-    pub(super) fn set_evicts(&self, evicts: bool) {
-        self.0.evicts.store(evicts, Ordering::Relaxed);
-        self.0.is_eviction_stale.store(false, Ordering::Relaxed);
-    }
-
-    /// Whether the server must be queried before a call can rely on it to keep its records.
-    pub(crate) fn may_evict(&self) -> bool {
-        self.evicts() || self.0.is_eviction_stale.load(Ordering::Relaxed)
-    }
-
-    pub(super) fn mark_eviction_stale(&self) {
-        self.0.is_eviction_stale.store(true, Ordering::Relaxed);
-    }
-
-    /// Whether the server had neither an AOF nor a replica when the connection was opened.
-    pub(crate) fn is_volatile(&self) -> bool {
-        self.0.is_volatile
+    /// Whether the attempt to open this connection began before `instant`.
+    pub(crate) fn is_older_than(&self, instant: Instant) -> bool {
+        self.health().age() > instant.elapsed()
     }
 
     /// Returns whether a proxy has recently reported that a server behind it failed.

@@ -1,32 +1,52 @@
-//! Asks a server whether it may have lost records in a way that leaves connections open, and whether it evicts them.
+//! Asks a server whether it may have lost records in a way that leaves connections open, and whether it may lose more.
 
 use std::time::Duration;
 
 use redis::Value;
 
-use super::connector::{Connector, info_command, info_commands};
+use super::connector::Connector;
 use super::multiplexed::Connection;
 use crate::error::RequestError;
 use crate::flushes::Presence;
 use crate::incidents;
-use crate::info::{Info, text};
+use crate::info::{self, Info, Sections, text};
 use crate::keyspace::NO_KEY;
 
+/// Runs the periodic check of a connection that is in use.
+pub(super) async fn check(connector: &Connector, connection: &Connection) {
+    if reveals_incidents(connection) {
+        check_for_incidents(connector, connection).await;
+    } else if connection.risks().is_visible() {
+        check_risks(connector, connection).await;
+    }
+}
+
+fn reveals_incidents(connection: &Connection) -> bool {
+    connection.info().field("run_id").is_some()
+}
+
+/// Counts the incidents since the server was last observed. The same replies also update the connection's risks.
 pub(super) async fn check_for_incidents(connector: &Connector, connection: &Connection) {
-    if connection.info().field("run_id").is_none() {
+    if !reveals_incidents(connection) {
         return;
     }
     let poll = connector.flushes.begin_poll();
-    let mut commands = Vec::from(info_commands());
-    let required = commands.len();
+    // Don't keep asking for denied sections, because each denial adds to the server's ACL log.
+    let reads_settings = connection.risks().is_visible();
+    let mut commands: Vec<_> =
+        if reads_settings { info::commands().collect() } else { info::identity_commands().collect() };
     if connection.has_commandstats() {
-        commands.push(info_command("commandstats"));
+        commands.push(info::command("commandstats"));
         commands.extend(poll.keys().map(|key| redis::cmd("PTTL").arg(key).take()));
     }
     // Send the commands together, so that no flush comes between the counters and the witnesses.
     let mut replies = connection.send_adjacent(commands).await.into_iter();
-    let sections = replies.by_ref().take(required).map(|reply| reply.map(text));
-    let Ok(mut info) = sections.collect::<Result<String, _>>().map(Info) else { return };
+    let info = if reads_settings {
+        read_risks(connector, connection, &mut replies)
+    } else {
+        info::read_identity(&mut replies)
+    };
+    let Ok(Some(mut info)) = info else { return };
     connector.deployment.incidents.observe(connector.endpoint.address(), &info);
 
     match replies.next() {
@@ -40,16 +60,26 @@ pub(super) async fn check_for_incidents(connector: &Connector, connection: &Conn
     }
 }
 
-/// Returns whether the server evicts records. If it does not reply, its previous reply stands.
-pub(super) async fn check_eviction(connector: &Connector, connection: &Connection) -> bool {
-    let memory = match connection.send(info_command("memory")).await {
-        Ok(reply) => Info(text(reply)),
-        Err(error) if error.is_denied() => Info::default(),
-        Err(_) => return connection.evicts(),
-    };
-    connector.warn_of_eviction(&memory);
-    connection.set_evicts(memory.evicts());
-    memory.evicts()
+/// Updates the connection's risks. If the server does not reply, its previous reply stands.
+pub(super) async fn check_risks(connector: &Connector, connection: &Connection) {
+    let mut replies = connection.send_all(info::commands()).await.into_iter();
+    let _ = read_risks(connector, connection, &mut replies);
+}
+
+/// Updates the connection's risks from the replies to [`info::commands`], and returns them if they identify the server.
+fn read_risks(
+    connector: &Connector,
+    connection: &Connection,
+    replies: &mut impl Iterator<Item = Result<Value, RequestError>>,
+) -> Result<Option<Info>, RequestError> {
+    let sections = Sections::read(replies)?;
+    let is_identified = sections.identity.is_some();
+    let info = sections.into_info();
+    if !info.is_replica() {
+        connector.warn_of_eviction(&info);
+    }
+    connection.risks().update(&info);
+    Ok(is_identified.then_some(info))
 }
 
 /// Interprets the reply to `PTTL`.

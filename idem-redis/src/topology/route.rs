@@ -15,6 +15,7 @@ use super::sentinels::Sentinels;
 use crate::address::Address;
 use crate::connection::{Connection, Endpoint, Node, Purpose, WaitOutcome, WaitResult};
 use crate::error::{Redirect, RequestError};
+use crate::risks::Risks;
 
 /// The engine's default `store_timeout`, for a store that is used without an engine.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -39,8 +40,9 @@ pub(crate) struct Route<'a> {
     purpose: Purpose,
     pub(crate) node: Arc<Node>,
     pub(crate) connection: Connection,
-    /// Whether [`check_eviction`](Self::check_eviction) applies, also to each server that a request is redirected to.
-    pub(crate) avoids_eviction: bool,
+    /// The risks for which [`check_risks`](Self::check_risks) fails, also on each server that a request is redirected
+    /// to.
+    pub(crate) avoided: Risks,
 }
 
 impl Topology {
@@ -84,7 +86,7 @@ impl Topology {
         if let Some(node) = self.map.fresh_owner(key, self.node_timeout)
             && let Some(connection) = node.open_connection(purpose)
         {
-            return Ok(Route { topology: self, key, purpose, node, connection, avoids_eviction: false });
+            return Ok(Route { topology: self, key, purpose, node, connection, avoided: Risks::NONE });
         }
         // Boxed to keep the future of the common case small.
         Box::pin(async move {
@@ -146,7 +148,7 @@ impl Topology {
                 with_deadline(deadline, node.connection(purpose)).await?
             }
         };
-        Ok(Route { topology: self, key, purpose, node, connection, avoids_eviction: false })
+        Ok(Route { topology: self, key, purpose, node, connection, avoided: Risks::NONE })
     }
 
     /// Refreshes the map, and returns the owner of `key` if that is no longer `failed`.
@@ -167,15 +169,16 @@ async fn with_deadline<T>(
 }
 
 impl Route<'_> {
-    /// Fails with [`RequestError::Evicts`] if this route avoids eviction and its server evicts records. The server is
-    /// queried only if the connection has been idle, or if it evicted them at its last check, so that a repair applies
-    /// at once.
-    pub(crate) async fn check_eviction(&self) -> Result<(), RequestError> {
-        if self.avoids_eviction
-            && self.connection.may_evict()
-            && Box::pin(self.node.check_eviction(&self.connection)).await
-        {
-            return Err(RequestError::Evicts(self.node.endpoint().location()));
+    /// Fails with [`RequestError::MayLoseRecords`] if the server has a risk that this route avoids. The server is queried
+    /// only if the connection has been idle, or if it had such a risk at its last check, so that a repair applies at
+    /// once.
+    pub(crate) async fn check_risks(&self) -> Result<(), RequestError> {
+        if self.connection.risks().needs_check(self.avoided) {
+            Box::pin(self.node.check_risks(&self.connection)).await;
+            let found = self.connection.risks().among(self.avoided);
+            if !found.is_empty() {
+                return Err(RequestError::MayLoseRecords(found.refusal(&self.node.endpoint().location())));
+            }
         }
         Ok(())
     }
@@ -245,8 +248,8 @@ impl Route<'_> {
             };
             let Some((node, asking)) = next else { break };
             let mut next = topology.connect(node, self.key, self.purpose, deadline).await?;
-            next.avoids_eviction = self.avoids_eviction;
-            next.check_eviction().await?;
+            next.avoided = self.avoided;
+            next.check_risks().await?;
             if !asking && topology.is_cluster() {
                 drop(topology.map.refresh(topology.node_timeout));
             }

@@ -13,7 +13,7 @@ use crate::cluster::key_on;
 use crate::servers::{is_redis_6, patient, reply, run, server};
 
 /// Pairs of a text and its replacement, which has the same length.
-type Rewrites = &'static [(&'static str, &'static str)];
+pub(crate) type Rewrites = &'static [(&'static str, &'static str)];
 
 /// Returns the port of a relay to `server` that rewrites requests and replies.
 pub(crate) fn relay(server: &RedisServer, rewrites: Rewrites) -> u16 {

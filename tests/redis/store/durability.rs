@@ -54,11 +54,11 @@ async fn assert_never_runs(engine: &Engine, policy: Policy, key: &str, kind: Err
 }
 
 fn primary() -> RedisServer {
-    RedisServer::builder().option("repl-diskless-sync-delay", "0").start().expect("a server")
+    RedisServer::builder().without_aof().option("repl-diskless-sync-delay", "0").start().expect("a server")
 }
 
 fn replica_of(port: u16) -> RedisServer {
-    let replica = RedisServer::start().expect("a server");
+    let replica = RedisServer::builder().without_aof().start().expect("a server");
     replica.accepts(&["REPLICAOF", "127.0.0.1", &port.to_string()]).expect("REPLICAOF");
     expect_within(MAX_WAIT, || replica.is_in_sync());
     replica

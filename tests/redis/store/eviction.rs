@@ -1,6 +1,8 @@
-//! A call that must not repeat does not start a new key on a server that evicts records.
+//! A call that must not repeat does not start a new key on a server that evicts records, or may lose them in another
+//! way.
 
 mod components;
+mod persistence;
 mod startup;
 mod topologies;
 
@@ -14,7 +16,15 @@ use idem_redis::{RedisStore, RedisStoreBuilder};
 use test_support::{Command, Monitor, RedisServer};
 
 use crate::callers::{MAX_WAIT, call, record_of};
+use crate::compatible::relay;
 use crate::servers::{has_record, patient, run, server};
+
+/// The server's cure and the option, which a refusal names in this order.
+const EVICTION: [&str; 2] = ["maxmemory-policy noeviction", "allow_eviction"];
+const PERMISSION: [&str; 2] = ["+info", "allow_eviction"];
+
+/// How many sections of `INFO` the store reads to check a server.
+const SECTIONS: usize = 5;
 
 fn evict(server: &RedisServer) {
     run(server, "CONFIG SET maxmemory-policy volatile-lru");
@@ -60,10 +70,23 @@ async fn pay(engine: &Engine, key: &str) -> Result<bool, Error> {
 
 #[track_caller]
 fn assert_refused<T: std::fmt::Debug>(result: Result<T, Error>) {
+    assert_refused_with(EVICTION, result);
+}
+
+#[track_caller]
+fn assert_refused_with<T: std::fmt::Debug>([cure, option]: [&str; 2], result: Result<T, Error>) {
     let error = result.expect_err("the body must not run");
     assert!(matches!(error.kind(), ErrorKind::Store(_)) && error.is_retryable() && !error.may_have_run(), "{error:?}");
     let message = error.to_string();
-    assert!(message.contains("maxmemory-policy noeviction") && message.contains("allow_eviction"), "{message}");
+    assert!(message.split_once(cure).is_some_and(|(_, rest)| rest.contains(option)), "{message}");
+}
+
+/// Lets the store's periodic check run.
+async fn next_poll() {
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_secs(31)).await;
+    tokio::time::resume();
+    tokio::time::sleep(Duration::from_millis(200)).await;
 }
 
 #[tokio::test]
@@ -168,7 +191,7 @@ async fn one_command_both_finds_and_claims_a_record() {
     let monitor = Monitor::start(&server).unwrap();
     let commands = payment(&engine, "k")
         .run(async |_| Ok::<Vec<_>, Error>(monitor.client_commands().unwrap().iter().map(Command::name).collect()));
-    assert_eq!(commands.await.unwrap(), ["INFO", "EVALSHA"]);
+    assert_eq!(commands.await.unwrap(), [&["INFO"; SECTIONS][..], &["EVALSHA"]].concat());
 }
 
 #[tokio::test]
@@ -225,12 +248,6 @@ async fn the_periodic_check_notices_a_new_eviction_policy() {
 
 #[tokio::test]
 async fn the_first_payment_of_an_idle_process_notices_a_new_eviction_policy() {
-    let next_poll = async || {
-        tokio::time::pause();
-        tokio::time::advance(Duration::from_secs(31)).await;
-        tokio::time::resume();
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    };
     for evicts in [true, false] {
         let server = server();
         let engine = patient(store(&server));
@@ -252,25 +269,69 @@ async fn the_first_payment_of_an_idle_process_notices_a_new_eviction_policy() {
 }
 
 #[tokio::test]
-async fn only_a_server_that_reveals_its_policy_is_refused() {
+async fn an_eviction_policy_is_refused_if_the_server_does_not_report_its_limit() {
+    let server = server();
+    let url = format!("redis://127.0.0.1:{}", relay(&server, &[("\nmaxmemory:", "\nsomething:")]));
+    let builder = || RedisStoreBuilder::from_url(&url).unwrap();
+    assert_eq!(pay(&patient(builder().build().unwrap()), "without a policy").await, Ok(true));
+    run(&server, "CONFIG SET maxmemory-policy volatile-lru");
+    assert_refused(pay(&patient(builder().build().unwrap()), "k").await);
+    assert_eq!(pay(&patient(builder().allow_eviction().build().unwrap()), "k").await, Ok(true));
+}
+
+fn as_app(server: &RedisServer) -> RedisStoreBuilder {
+    RedisStoreBuilder::from_url(&server.url().replace("//", "//app:password@")).unwrap()
+}
+
+#[tokio::test]
+async fn a_user_who_may_not_read_the_eviction_policy_is_refused() {
     let server = evicting_server();
-    let as_app = || patient(RedisStore::from_url(&server.url().replace("//", "//app:password@")).unwrap());
-    for (rules, is_refused) in [
-        ("-info", false),
-        ("-info +info|server +info|replication +info|stats", false),
-        ("-info +info|memory", true),
-        ("+info", true),
-    ] {
-        run(&server, &format!("ACL SETUSER app reset on >password ~* +@all {rules}"));
-        let result = pay(&as_app(), rules).await;
-        if is_refused { assert_refused(result) } else { assert_eq!(result, Ok(true), "{rules}") }
-    }
-    let engine = as_app();
+    run(&server, "ACL SETUSER app on >password ~* +@all -@dangerous");
+    let message = topologies::ready_for_payments(as_app(&server).build().unwrap()).await.unwrap_err();
+    assert!(message.contains("+info"), "{message}");
+    assert_refused_with(PERMISSION, pay(&patient(as_app(&server).allow_data_loss().build().unwrap()), "k").await);
+    assert_eq!(pay(&patient(as_app(&server).allow_eviction().build().unwrap()), "paid").await, Ok(true));
+
+    let engine = patient(as_app(&server).build().unwrap());
+    engine.ready().await.unwrap();
+    assert_eq!((call(&engine, "other").await, pay(&engine, "paid").await), (Ok(true), Ok(false)));
+    assert_refused_with(PERMISSION, pay(&engine, "k").await);
+    run(&server, "ACL SETUSER app +info");
     assert_refused(pay(&engine, "k").await);
     run(&server, "ACL SETUSER app -info");
+    assert_refused_with(PERMISSION, pay(&engine, "k").await);
+    run(&server, "ACL SETUSER app +info");
+    repair(&server);
     assert_eq!(pay(&engine, "k").await, Ok(true));
+}
 
-    let hiding = RedisServer::builder().args(["--rename-command", "INFO", "HIDDEN"]).start().unwrap();
+#[tokio::test]
+async fn the_permission_reveals_a_missing_aof_to_an_open_connection() {
+    let server = persistence::volatile_server();
+    run(&server, "ACL SETUSER app on >password ~* +@all -info");
+    let engine = patient(as_app(&server).build().unwrap());
+    assert_refused_with(PERMISSION, pay(&engine, "k").await);
+    run(&server, "ACL SETUSER app +info");
+    assert_refused_with(persistence::PERSISTENCE, pay(&engine, "k").await);
+}
+
+#[tokio::test]
+async fn only_the_section_with_the_eviction_policy_must_be_permitted() {
+    let server = server();
+    let pay_with = async |rules: &str| {
+        run(&server, &format!("ACL SETUSER app reset on >password ~* +@all -info {rules}"));
+        pay(&patient(as_app(&server).build().unwrap()), "k").await
+    };
+    assert_refused_with(PERMISSION, pay_with("+info|server +info|replication +info|stats +info|persistence").await);
+    evict(&server);
+    assert_refused(pay_with("+info|memory").await);
+    repair(&server);
+    assert_eq!(pay_with("+info|memory").await, Ok(true));
+}
+
+#[tokio::test]
+async fn a_server_that_lacks_info_is_accepted() {
+    let hiding = RedisServer::builder().without_aof().args(["--rename-command", "INFO", "HIDDEN"]).start().unwrap();
     evict(&hiding);
     assert_eq!(pay(&patient(store(&hiding)), "k").await, Ok(true));
 }

@@ -187,7 +187,7 @@ async fn a_user_without_cluster_nodes_can_list_after_a_migration_but_not_during_
     let listed = count(&RedisStore::from_url(&url).unwrap(), away_and_back).await;
     for permission in ["+info", "-info"] {
         cluster.nodes().for_each(|node| run(node, &format!("ACL SETUSER app {permission}")));
-        let store = RedisStore::from_url(&url).unwrap();
+        let store = idem_redis::RedisStoreBuilder::from_url(&url).unwrap().allow_eviction().build().unwrap();
         store.ready().await.unwrap();
         assert_eq!(count(&store, || ()).await, Ok(30));
         assert_fails(count(&store, || cluster.begin_move(slot, home, 1 - home).unwrap()).await, "TopologyChanged");

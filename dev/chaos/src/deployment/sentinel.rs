@@ -84,7 +84,7 @@ impl Sentinel {
 
 fn node() -> Result<(Proxy, RedisServer), Error> {
     let proxy = Proxy::start(0)?;
-    let builder = RedisServer::builder().option("repl-diskless-sync-delay", "0");
+    let builder = RedisServer::builder().without_aof().option("repl-diskless-sync-delay", "0");
     let server = builder.option("replica-announce-port", &proxy.port().to_string()).start()?;
     proxy.retarget(server.port());
     Ok((proxy, server))

@@ -19,14 +19,12 @@ pub(crate) struct Single {
 
 impl Single {
     pub(crate) fn start(has_aof: bool) -> Result<Self, Error> {
-        // The page cache survives a killed process, so an fsync would only make the run depend on the disk's speed.
-        let builder = RedisServer::builder().option("appendfsync", "no");
-        let server = builder.option("appendonly", if has_aof { "yes" } else { "no" }).start()?;
-        Self::behind_proxies(server, has_aof)
+        let builder = if has_aof { RedisServer::builder() } else { RedisServer::builder().without_aof() };
+        Self::behind_proxies(builder.start()?, has_aof)
     }
 
     pub(crate) fn fsynced() -> Result<Self, Error> {
-        let mut builder = RedisServer::builder().option("appendonly", "yes").option("appendfsync", "always");
+        let mut builder = RedisServer::builder().option("appendfsync", "always");
         if let Some(program) = std::env::var_os(WAITAOF_SERVER) {
             builder = builder.program(program);
         }

@@ -91,8 +91,8 @@ fn a_restart_keeps_the_data_the_port_and_the_directory() {
 
 #[test]
 fn only_persisted_data_survives_a_kill() {
-    let durable = RedisServer::builder().args(["--appendonly", "yes", "--appendfsync", "always"]).start().unwrap();
-    let volatile = RedisServer::start().unwrap();
+    let durable = RedisServer::start().unwrap();
+    let volatile = RedisServer::builder().without_aof().start().unwrap();
     for server in [&durable, &volatile] {
         server.command(&["SET", "k", "v"]).unwrap();
         server.kill().unwrap();
@@ -148,6 +148,7 @@ fn a_frozen_server_can_be_killed_restarted_and_dropped() {
 #[test]
 fn restart_while_loading_returns_while_the_server_is_still_loading() {
     let server = RedisServer::builder()
+        .without_aof()
         .args(["--rdbcompression", "no", "--key-load-delay", "100000"])
         .args(["--loading-process-events-interval-bytes", "1024"])
         .start()

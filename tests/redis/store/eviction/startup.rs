@@ -1,14 +1,14 @@
-//! `ready`, fallbacks and warnings on a server that evicts records or has no persistence.
+//! `ready`, fallbacks and warnings on a server that evicts records.
 
 use std::time::Duration;
 
 use idem_core::preflight::{Fault, Grade};
 use idem_core::{CachedStore, Engine, EngineBuilder, Error, Fallback, OnCrash, Policy, Store};
 use tempfile::NamedTempFile;
-use test_support::expect_within;
+use test_support::Monitor;
 
-use super::{allowing, assert_refused, evict, evicting_server, pay, payment, repair, store};
-use crate::callers::{MAX_WAIT, call};
+use super::{SECTIONS, allowing, assert_refused, evict, evicting_server, pay, payment, repair, store};
+use crate::callers::call;
 use crate::servers::{PATIENT_TIMEOUT, has_record, patient, run, server};
 
 fn for_payments(store: impl Store) -> EngineBuilder {
@@ -111,16 +111,14 @@ async fn connecting_warns_of_eviction_once() {
 }
 
 #[tokio::test]
-async fn a_call_that_must_not_repeat_warns_once_of_a_server_without_an_aof_or_a_replica() {
-    const WARNING: &str = "neither an AOF nor a replica";
-    let [bare, persistent, primary, replica] = [(); 4].map(|()| server());
-    run(&persistent, "CONFIG SET appendonly yes");
-    run(&replica, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
-    expect_within(MAX_WAIT, || primary.info("replication").contains("connected_slaves:1"));
-    for (server, expected) in [(&bare, 1), (&persistent, 0), (&primary, 0)] {
-        let engine = patient(store(server));
-        assert_eq!(count_logged(WARNING, async { assert_eq!(call(&engine, "k").await, Ok(true)) }).await, 0);
-        let payments = async { assert_eq!((pay(&engine, "a").await, pay(&engine, "b").await), (Ok(true), Ok(true))) };
-        assert_eq!(count_logged(WARNING, payments).await, expected);
+async fn ready_reads_the_settings_once() {
+    let server = server();
+    let engine = patient(store(&server));
+    // The first check opens the connection, and the second finds it open.
+    for _ in 0..2 {
+        let monitor = Monitor::start(&server).unwrap();
+        engine.ready().await.unwrap();
+        let commands = monitor.take().unwrap();
+        assert_eq!(commands.iter().filter(|command| command.name() == "INFO").count(), SECTIONS);
     }
 }

@@ -14,17 +14,17 @@ fn keys_on(cluster: &Cluster, primary: usize) -> impl Iterator<Item = String> {
     (0..10_000).map(|order| order.to_string()).filter(move |key| cluster.master_of(&record_of(key)).unwrap() == primary)
 }
 
-async fn ready_for_payments(store: RedisStore) -> Result<(), String> {
+pub(super) async fn ready_for_payments(store: RedisStore) -> Result<(), String> {
     let builder = Engine::builder(store).store_timeout(PATIENT_TIMEOUT).policy(Policy::new().at_most_once());
     builder.build().unwrap().ready().await.map_err(|error| error.to_string())
 }
 
 /// Retries a payment while a failover is in progress.
-async fn pay_after_failover(engine: &Engine, key: &str) -> Result<bool, Error> {
+pub(super) async fn pay_after_failover(engine: &Engine, key: &str) -> Result<bool, Error> {
     let began = Instant::now();
     loop {
         match pay(engine, key).await {
-            Err(error) if !error.to_string().contains("evicts") && began.elapsed() < MAX_WAIT => {
+            Err(error) if !error.to_string().contains("must not repeat") && began.elapsed() < MAX_WAIT => {
                 tokio::time::sleep(MAX_WAIT / 1000).await;
             }
             result => return result,
