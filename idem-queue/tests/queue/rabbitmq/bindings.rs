@@ -70,11 +70,16 @@ async fn the_first_start_after_the_queue_was_deleted_declares_it_and_fails() {
 }
 
 #[tokio::test]
-async fn a_running_source_declares_the_queues_and_fails_if_the_broker_comes_back_empty() {
-    let broker = Rabbit::start().await;
-    broker.assert_says(&failure_after_deleting(&broker, ["", ".dead"], false).await, "bind it");
-    assert_eq!([broker.ready("").await, broker.ready(".dead").await], [0, 0]);
-    broker.assert_recovers().await;
+async fn the_next_start_recovers_after_the_broker_has_come_back_empty() {
+    for declares_its_own_queue in [true, false] {
+        let broker = Rabbit::start().await;
+        broker.assert_says(&failure_after_deleting(&broker, ["", ".dead"], false).await, "bind it");
+        if declares_its_own_queue {
+            // This would fail if the source had declared a quorum queue.
+            broker.declare_classic("", FieldTable::default()).await;
+        }
+        broker.assert_recovers().await;
+    }
 }
 
 #[tokio::test]
