@@ -44,7 +44,8 @@ struct RedisOptions {
     ///
     /// Without this option, `ls` and `stats` exit with 3 if the default prefix has no record at all, and so does
     /// `resolve --from` with empty input. `resolve --expect absent` does so if the prefix has no record of that
-    /// operation. Pass `--prefix idem` to confirm the default.
+    /// operation. Set it to `idem` to confirm the default. Every command of a pipeline needs the same prefix, so
+    /// export the variable there.
     #[arg(long, global = true, env = "IDEM_PREFIX")]
     prefix: Option<String>,
     /// Other cluster nodes to try, separated by commas

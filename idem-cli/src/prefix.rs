@@ -4,10 +4,12 @@ use crate::backend::Backend;
 use crate::error::{self, Error, Exit};
 use crate::output::Output;
 
-const ASSUMED: &str = "This command uses the default prefix, `idem`. If the service has another one, pass --prefix or \
-    set IDEM_PREFIX, because its records are not here.";
+const ASSUMED: &str = "This command uses the default prefix, `idem`. If the service has another one, set IDEM_PREFIX, \
+    because its records are not here.";
 
-const REMEDY: &str = "pass --prefix or set IDEM_PREFIX to the service's prefix, even if that is `idem`";
+/// This does not offer `--prefix`. If only the last command of a pipeline got it, that command would succeed with no input.
+const REMEDY: &str = "set IDEM_PREFIX to the service's prefix, even if that is `idem`, and export it, so that every \
+    command of a pipeline gets it";
 
 /// Says that the service's records may be under another prefix, unless the operator has named one.
 pub(crate) fn suggest(backend: &Backend, out: &Output) {

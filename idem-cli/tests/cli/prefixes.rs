@@ -5,7 +5,7 @@ use test_support::RedisServer;
 
 use crate::support::{Shell, leave_unknown, pay, postgres, redis, with_prefix};
 
-const HINT: &str = "pass --prefix or set IDEM_PREFIX";
+const HINT: &str = "set IDEM_PREFIX";
 
 /// Commands that scan the store, and their exit codes if they find nothing in the right place.
 const SCANS: [(i32, &str); 6] = [
@@ -38,6 +38,22 @@ async fn a_scan_fails_and_names_the_option_if_the_default_prefix_is_empty() {
     let printed = shell.exits(3, "idem ls --json");
     let objects: Vec<Value> = printed.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!(objects.last().unwrap()["error"], "not_found");
+}
+
+#[tokio::test]
+async fn the_remedy_for_a_missing_prefix_reaches_every_command_of_a_pipeline() {
+    let server = RedisServer::start().unwrap();
+    let (engine, _) = with_prefix(&server);
+    pay(&engine, "a", 1).await.unwrap();
+    let shell = Shell::new(server.url());
+    let erase = "idem ls --status completed --json | idem resolve --from - --erase --yes";
+    for (code, line) in [(3, erase), (0, &format!("{erase} --prefix shop"))] {
+        let printed = shell.exits(code, line);
+        assert!(printed.contains(HINT) && !printed.contains("--prefix"), "{printed}");
+    }
+    pay(&engine, "a", 1).await.unwrap();
+    shell.exits(0, &format!("export IDEM_PREFIX=shop; {erase}"));
+    pay(&engine, "a", 1).await.unwrap_err();
 }
 
 #[tokio::test]
