@@ -60,7 +60,7 @@ use crate::timeout;
 /// | <a id="unrecorded"></a><a id="undecodable"></a><a id="corrupt"></a>`unrecorded`, `undecodable`, `corrupt` | 500 | no | The response is unavailable |
 /// | <a id="no_engine"></a><a id="config"></a>`no_engine`, `config` | 500 | no | The service is misconfigured |
 ///
-/// Behind a [`webhook`](crate::IdempotencyLayer::webhook), every retryable problem has status 503.
+/// Behind a [`webhook`](crate::IdempotencyLayer::webhook), every retryable problem has status 503 and no `Retry-After`.
 ///
 /// # gRPC
 ///
@@ -154,13 +154,10 @@ impl Problem {
         problem.caused_by(error)
     }
 
-    /// Gives a retryable problem status 503 and a delay, because some senders of webhooks take any 4xx as final.
+    /// Gives a retryable problem status 503, because some senders of webhooks take any 4xx as final. Also removes its
+    /// delay, which would replace the backoff of some senders.
     pub(crate) fn for_webhook(&self) -> Option<Self> {
-        self.is_retryable.then(|| Self {
-            status: StatusCode::SERVICE_UNAVAILABLE,
-            retry_after: self.retry_after.or(Some(Duration::from_secs(1))),
-            ..self.clone()
-        })
+        self.is_retryable.then(|| Self { status: StatusCode::SERVICE_UNAVAILABLE, retry_after: None, ..self.clone() })
     }
 
     pub(crate) fn caused_by(self, cause: BoxError) -> Self {

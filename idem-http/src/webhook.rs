@@ -25,16 +25,22 @@ pub(crate) fn policy(engine: &Engine) -> Policy {
 #[derive(Clone)]
 pub(crate) struct Rewritten;
 
-/// Turns a retryable problem that the service's own code has returned into a 503, unless that code has given it another
-/// status.
+/// Turns a retryable problem that the service's own code has returned into a 503 without idem's `Retry-After`, unless
+/// that code has given it another status.
 pub(crate) fn ask_for_redelivery(response: Response<Body>) -> Response<Body> {
     let original = response.extensions().get().filter(|FromProblem(problem)| problem.status() == response.status());
-    let Some(problem) = original.and_then(|FromProblem(problem)| problem.for_webhook()) else { return response };
+    let Some(FromProblem(original)) = original else { return response };
+    let Some(problem) = original.for_webhook() else { return response };
+    let own_delay = original.response().headers_mut().remove(header::RETRY_AFTER);
     let (rendered, body) = problem.response().into_parts();
     let (mut parts, _) = response.into_parts();
     // These describe the body that is replaced, which middleware inside the layer may have compressed.
     for name in [header::CONTENT_ENCODING, header::CONTENT_LENGTH] {
         parts.headers.remove(name);
+    }
+    // Another value is the service's own choice.
+    if parts.headers.get(header::RETRY_AFTER) == own_delay.as_ref() {
+        parts.headers.remove(header::RETRY_AFTER);
     }
     parts.status = rendered.status;
     parts.headers.insert(header::CONTENT_TYPE, rendered.headers[header::CONTENT_TYPE].clone());

@@ -225,9 +225,23 @@ async fn a_delivery_after_a_crash_gets_503_until_it_can_take_over() {
     let app = counter().layer(layer);
     let early = call(&app, event(), "").await;
     early.assert_problem(503, "conflict");
-    assert!(early.header("retry-after").is_some());
+    assert_eq!(early.header("retry-after"), None);
     sleep(Duration::from_secs(20)).await;
     assert_eq!(call(&app, event(), "").await.text(), "1");
+}
+
+#[tokio::test]
+async fn the_delay_of_a_nested_call_does_not_reach_the_sender() {
+    let engine = Engine::in_memory();
+    engine.shutdown(Duration::ZERO).await;
+    let handler = async move || {
+        let nested = engine.operation("nested").key("k").run(async |_| Ok::<_, idem::Error>(()));
+        nested.await.map_err(Problem::from)
+    };
+    let app = Router::new().fallback(handler);
+    assert_eq!(call(&app, delivery("/"), "").await.header("retry-after"), Some("1"));
+    let answer = call(&app.layer(shared().webhook()), delivery("/"), "").await;
+    assert_eq!((answer.status, answer.header("retry-after")), (503, None));
 }
 
 #[tokio::test]

@@ -67,7 +67,7 @@ async fn a_webhook_responds_to_a_duplicate_in_flight_with_503() {
             duplicate
         });
         duplicate.assert_problem(503, "conflict");
-        assert_eq!((first.status, duplicate.header("retry-after").is_some(), service.runs()), (200, true, 1));
+        assert_eq!((first.status, duplicate.header("retry-after"), service.runs()), (200, None, 1));
     })
     .await;
 }
@@ -78,7 +78,7 @@ async fn a_webhook_responds_to_a_retryable_problem_of_its_handler_with_503() {
         for code in ["conflict", "conflict", "shut_down"] {
             let answer = deliver(&service, code).await;
             answer.assert_problem(503, code);
-            assert_eq!(answer.header("retry-after"), Some("1"));
+            assert_eq!(answer.header("retry-after"), None);
         }
         assert_eq!(service.runs(), 3);
         for (action, status) in [("409", 409), ("conflict-429", 429), ("mismatch", 422)] {
