@@ -19,7 +19,7 @@ use crate::problem::Problem;
 use crate::verdict::Verdict;
 use crate::{timeout, webhook};
 
-pub(crate) type Route = dyn Fn(&Parts) -> (Option<&str>, Option<&Uri>) + Send + Sync;
+pub(crate) type Route = dyn Fn(&Parts) -> Option<&Uri> + Send + Sync;
 pub(crate) type Render = dyn Fn(Problem, &Parts) -> Response<Body> + Send + Sync;
 pub(crate) type Admit = dyn Fn(&Parts, Admission) -> Admission + Send + Sync;
 type ApplyScope<T> = dyn Fn(&Parts, Operation) -> T + Send + Sync;

@@ -10,9 +10,9 @@ pub enum Named {}
 ///
 /// **If the layer is deployed without a name, a wrong one makes retries run again.** The entry for 0.2.0 in idem's
 /// changelog says which name keeps its records.
-// The compiler prints only the type's name for mismatched types, so the name has to give the remedy.
+// The compiler prints only the type's name for mismatched types, so the name has to say what is missing.
 #[derive(Debug, Clone, Copy)]
-pub enum NameRequiredSeeChangelog {}
+pub enum NameRequired {}
 
 #[diagnostic::on_unimplemented(
     message = "this `IdempotencyLayer` has no name",

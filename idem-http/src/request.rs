@@ -9,7 +9,7 @@ use crate::config::Config;
 impl Config {
     /// Returns the URI that the client sent, as far as the layer can tell.
     pub(crate) fn uri<'a>(&self, parts: &'a Parts) -> &'a Uri {
-        self.route.as_ref().and_then(|route| route(parts).1).unwrap_or_else(|| known_uri(parts))
+        self.route.as_ref().and_then(|route| route(parts)).unwrap_or_else(|| known_uri(parts))
     }
 
     /// Returns the other URIs that an existing fingerprint may have been computed from, before `route` was set.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
 use axum::Router;
-use axum07::extract::{MatchedPath, OriginalUri};
+use axum07::extract::OriginalUri;
 use idem::Policy;
 use idem::http::IdempotencyLayer;
 use test_support::{Command, Monitor, RedisServer};
@@ -17,9 +17,7 @@ use crate::support::{engine, redis};
 const PATHS: [&str; 3] = ["/charges", "/charges/7/capture", "/charges/7/files/a/b"];
 
 fn routed(layer: &IdempotencyLayer) -> IdempotencyLayer {
-    layer
-        .clone()
-        .route(|r| (r.extensions.get().map(MatchedPath::as_str), r.extensions.get().map(|OriginalUri(uri)| uri)))
+    layer.clone().route(|r| r.extensions.get().map(|OriginalUri(uri)| uri))
 }
 
 /// Builds versions of one service, which respond with the number of the run.
@@ -112,6 +110,29 @@ async fn a_layer_finds_the_records_of_every_mounting() {
         for (from, to) in (0..6).flat_map(|from| (0..6).map(move |to| (from, to))) {
             let mountings = Versions::default().mountings(&shared());
             assert_runs_once(path, [&mountings[from], &mountings[to]]).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_any_route_and_the_fallback_can_have_layers_of_their_own() {
+    use axum::handler::Handler as _;
+    use axum::routing::{self, any, patch};
+
+    let (versions, layer) = (Versions::default(), shared());
+    let named = |name| layer.clone().name(name);
+    let orders = any(versions.handler())
+        .merge(routing::post(versions.handler()).route_layer(named("POST/orders")))
+        .merge(patch(versions.handler()).route_layer(named("PATCH/orders")));
+    let app = Router::new().route("/orders", orders).fallback(versions.handler().layer(named("http")));
+    for (method, path, expected) in [
+        ("POST", "/orders", ["1", "1"]),
+        ("PATCH", "/orders", ["2", "2"]),
+        ("POST", "/other", ["3", "3"]),
+        ("GET", "/orders", ["4", "5"]),
+    ] {
+        for run in expected {
+            assert_eq!(call(&app, post(path).method(method), "").await.text(), run, "{method} {path}");
         }
     }
 }
