@@ -10,8 +10,7 @@ const CATCH_UP: Time = 2 * SECOND;
 impl History {
     /// Returns whether `event` is a store error during a fault of another shard, which no other fault explains.
     pub(super) fn is_collateral(&self, event: &Event, events: &[Event]) -> bool {
-        // The HTTP layer, which gets the odd keys, also reads its other names, whose records may be on any shard.
-        let is_judged = matches!(event.step, Step::Returned(Reply::StoreError(_))) && event.call.key.is_multiple_of(2);
+        let is_judged = matches!(event.step, Step::Returned(Reply::StoreError(_)));
         let Some(&slot) = self.slots.get(&event.call.key).filter(|_| is_judged) else { return false };
         let called = events.iter().find(|other| other.call == event.call).map_or(event.at, |first| first.at);
         let during = || self.faults.iter().filter(|it| it.start <= event.at && called <= it.end + RECONNECT + CATCH_UP);

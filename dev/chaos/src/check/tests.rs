@@ -256,7 +256,8 @@ fn only_a_stall_longer_than_the_lease_explains_a_claim_that_arrives_after_its_wi
 
 #[test]
 fn a_fault_of_one_shard_explains_no_store_error_on_another() {
-    let call = CallId { key: 8, number: 0 };
+    // The HTTP layer gets the odd keys.
+    let call = CallId { key: 9, number: 0 };
     let steps = [(10, Step::Called), (11, Step::Returned(Reply::StoreError(String::new())))];
     let failed = [steps.map(|(at, step)| Event { call, ..event(0, at, step) }).into()];
     let on_slot = |slot, start| fault(Harm::Interrupts, Reach::Slots([slot].into()), start);
