@@ -244,7 +244,7 @@ impl Step {
             Self::Lasting => brokers::lasting(),
             Self::Counts => count::limit::check(),
             Self::Semver => release::semver(),
-            Self::Archives => check(&mut published::package()),
+            Self::Archives => published::check_archives(),
             Self::AllDocs => release::docs(),
             Self::Deny => release::deny(),
             Self::Msrv => release::msrv(),

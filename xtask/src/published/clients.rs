@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::Command;
 
 use super::versions::Versions;
-use super::{empty_directory, failed, lower_bounds, packages, repository, target};
+use super::{empty_directory, failed, libraries, lower_bounds, repository, target};
 use crate::cargo::{Outcome, cargo, check_some, prepare};
 use crate::error::Error;
 use crate::{brokers, conda, setup, threads};
@@ -119,7 +119,7 @@ impl Suite {
 
     fn bounds(&self) -> Result<Versions, Error> {
         let name = format!("{}-{}", self.package, env!("CARGO_PKG_VERSION"));
-        let mut packages = packages()?;
+        let mut packages = libraries()?;
         packages.retain(|package| package.ends_with(&name));
         lower_bounds(&packages)
     }

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use super::versions::{self, Versions};
-use super::{APART, Application, failed, idem};
+use super::{APART, Application, failed, idem, patches};
 use crate::cargo::{self, Outcome};
 use crate::error::Error;
 use crate::{readme, setup};
@@ -31,7 +31,7 @@ syn-3 = { package = "syn", version = "3", features = ["full", "extra-traits", "f
 
 pub(super) fn check(packages: &[PathBuf], bounds: &Versions) -> Result<Outcome, Error> {
     let mut unproven = bounds.clone();
-    let patches = patches(packages);
+    let patches = patches(packages, "../unpacked");
     let has_openssl = setup::has_openssl();
     if !has_openssl {
         eprintln!("\nxtask: SKIPPED the feature {NATIVE}: there is no OpenSSL to build with");
@@ -93,14 +93,6 @@ fn lock_lowest(application: &Application, unproven: &mut Versions) -> Result<(),
 }
 
 /// Makes the packages depend on each other as if they were published.
-fn patches(packages: &[PathBuf]) -> String {
-    let patches = packages.iter().filter_map(|package| {
-        let folder = package.file_name()?.to_str()?;
-        Some(format!("{} = {{ path = \"../unpacked/{folder}\" }}\n", folder.rsplit_once('-')?.0))
-    });
-    format!("[patch.crates-io]\n{}", patches.collect::<String>())
-}
-
 fn skip_c_libraries(application: &Application) -> Result<(), Error> {
     let host = Command::new("rustc").args(["--print", "host-tuple"]).output().map_err(failed)?.stdout;
     let host = String::from_utf8_lossy(&host);
