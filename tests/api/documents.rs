@@ -158,9 +158,7 @@ fn read(path: impl AsRef<Path>) -> String {
 #[test]
 fn the_manuals_payments_are_the_ones_that_are_tested() {
     let tested = normalized(&read("tests/api/checkout/payments.rs"));
-    let payment = "#[idempotent(name=\"payments.charge\"key=orderskip(card)";
     for (page, start, end) in [
-        ("README.md", payment, ")]"),
         ("docs/http.md", "fnfor_payments", "}"),
         ("docs/http.md", "implIntoResponseforPayError", "}}}"),
         ("docs/queues.md", "Rules::new().permanent(|error|matches!(errorPayError::Declined", "Unreachable"),
@@ -171,12 +169,13 @@ fn the_manuals_payments_are_the_ones_that_are_tested() {
     }
 }
 
+/// A reader copies this listing, so it may not leave out a step.
 #[test]
-fn the_readmes_steps_after_a_charge_are_the_ones_that_are_tested() {
-    let readme = normalized(&read("README.md"));
-    let start = readme.find("#[idempotent(name=\"payments.pay\"").expect("a listing");
-    let shown = readme[start..].split_inclusive('}').next().expect("a body");
-    assert!(normalized(&read("tests/api/payments.rs")).contains(shown), "{shown}");
+fn the_readme_quotes_the_whole_payment() {
+    let source = normalized(&read("examples/payment/pay.rs"));
+    let (_, functions) = source.split_once("implPayments{").expect("an impl block");
+    let functions = functions.strip_suffix('}').expect("its end");
+    assert!(listings("README.md").iter().any(|listing| normalized(listing).contains(functions)));
 }
 
 /// Returns the listings of `page` that are not doctests.
@@ -186,7 +185,8 @@ fn listings(page: &str) -> Vec<String> {
 }
 
 /// The pages that quote examples, and the directories of those examples.
-const QUOTING: [(&str, &[&str]); 8] = [
+const QUOTING: [(&str, &[&str]); 9] = [
+    ("README.md", &["payment"]),
     ("docs/jobs.md", &["recipes", "scheduled_job"]),
     ("docs/payments.md", &["checkout"]),
     ("docs/recipes.md", &["recipes"]),
