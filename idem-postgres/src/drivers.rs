@@ -7,15 +7,15 @@ mod session_deadpool;
 #[cfg(feature = "tokio-postgres")]
 pub(crate) mod tokio_postgres;
 
-// `drivers/sqlx.rs` is compiled once per sqlx version. These modules supply what differs.
+// `sqlx.rs` and `session_sqlx.rs` are compiled once per sqlx version. These modules supply what differs.
 #[cfg(feature = "sqlx")]
 #[path = "drivers"]
 pub(crate) mod sqlx_08 {
     use std::convert::identity as trusted;
 
-    use ::sqlx as driver;
+    use ::sqlx::{self as driver, TransactionManager};
 
-    mod session_08;
+    mod session_sqlx;
     mod sqlx;
 
     /// The marker type of sqlx 0.8 in [`Transaction`](idem_core::store::Transaction) and [`Adapter`](crate::Adapter).
@@ -28,8 +28,10 @@ pub(crate) mod sqlx_08 {
 #[path = "drivers"]
 mod sqlx_09 {
     use ::sqlx_09::{self as driver, AssertSqlSafe as trusted};
+    use ::sqlx_core_09::transaction::TransactionManager;
 
-    mod session_09;
+    #[allow(clippy::duplicate_mod, reason = "one copy per sqlx version")]
+    mod session_sqlx;
     #[allow(clippy::duplicate_mod, reason = "one copy per sqlx version")]
     mod sqlx;
 

@@ -12,34 +12,40 @@ use idem_core::protocol::{self, Claim, ClaimReply, Complete, CompleteReply, Stor
 use idem_core::store::{Cause, StoreError};
 
 use crate::adapter::Adapter;
-use crate::error::{PostgresError, warn_outdated_schema};
+use crate::error::{PostgresError, SERIALIZATION_FAILURE, warn_outdated_schema};
 use crate::row::{Fields, Row};
 
 /// The reply while another transaction holds the key. A transaction has no lease, so the remaining time is only a
 /// guess.
 const LOCKED: ClaimReply = ClaimReply::InFlight { left: Duration::from_secs(1) };
 
-/// Builds a statement that returns whether the schema is current, whether each `$condition` holds, whether the lock
-/// was acquired, and the row.
+/// A condition that holds unless the database still has schema 1.
+macro_rules! is_schema_current {
+    () => {
+        "EXISTS (SELECT FROM pg_proc WHERE oid = 'idem_claim'::regproc AND prosrc LIKE '%idem schema %')"
+    };
+}
+
+/// Builds a statement that claims `$identity`. It returns whether each `$condition` holds, the OID of the table, whether
+/// the lock was acquired, and the row.
 macro_rules! claim {
-    ($($condition:literal),*) => {
+    ($identity:literal; $($condition:expr),*) => {
         concat!(
-            "
-    SELECT boolsend(EXISTS (SELECT FROM pg_proc WHERE oid = 'idem_claim'::regproc AND prosrc LIKE '%idem schema %'))
-        ",
-            $("|| boolsend(", $condition, ") ",)*
-            "|| boolsend(turn) || coalesce(int8send(life) || record, '')
-    FROM idem_claim(convert_from($1, 'UTF8'))"
+            "SELECT ",
+            $("boolsend(", $condition, ") || ",)*
+            "int8send('idem_records'::regclass::oid::bigint) || boolsend(turn) || coalesce(int8send(life) || record, '')
+            FROM idem_claim(convert_from(", $identity, ", 'UTF8'))"
         )
     };
 }
 
-// This follows the macro, which it uses.
+// This follows the macros, which it uses.
 #[cfg(any(feature = "sqlx", feature = "sqlx-09", feature = "deadpool-postgres"))]
 pub(crate) mod owned;
 
-/// The claim in a caller's transaction, which also checks whether guard `$2` is open.
-pub(crate) const CLAIM: &str = claim!("EXISTS (SELECT FROM pg_cursors WHERE name = encode($2, 'escape'))");
+/// The claim in a caller's transaction, which also checks the schema, and whether guard `$2` is open.
+pub(crate) const CLAIM: &str =
+    claim!("$1"; is_schema_current!(), "EXISTS (SELECT FROM pg_cursors WHERE name = encode($2, 'escape'))");
 
 /// Deletes the expired or unfinished record that a claim supersedes, unless another transaction has locked it.
 const SUPERSEDE: &str = "
@@ -48,14 +54,15 @@ const SUPERSEDE: &str = "
     RETURNING ''::bytea";
 
 /// Builds a statement that inserts the record only if the call's own guard, `$4`, is open and the guard of a nested
-/// call, `$5`, is not. An empty `$4` skips this check.
+/// call, `$5`, is not. The own guard must also [name](declare) the table. An empty `$4` skips these checks.
 macro_rules! insert_record {
     ($clause:literal) => {
         concat!(
             "INSERT INTO idem_records (identity, record, expires_at)
             SELECT convert_from($1, 'UTF8'), $2, clock_timestamp() + encode($3, 'escape')::bigint * interval '1 millisecond'
-            WHERE ($4 = '' OR ARRAY[encode($4, 'escape')]
-                = ARRAY(SELECT name FROM pg_cursors WHERE name IN (encode($4, 'escape'), encode($5, 'escape')))) ",
+            WHERE ($4 = '' OR ARRAY[encode($4, 'escape')] = ARRAY(
+                SELECT name FROM pg_cursors WHERE name = encode($5, 'escape') OR (name = encode($4, 'escape')
+                    AND strpos(statement, 'table_' || 'idem_records'::regclass::oid || '_claimed') > 0))) ",
             $clause,
             " RETURNING ''::bytea"
         )
@@ -93,19 +100,38 @@ const PROBE: &str = "
     ON CONFLICT DO NOTHING RETURNING ''::bytea";
 
 /// The query of a guard's cursor. It casts its message to an integer, so evaluating it raises an error that quotes the
-/// message. The subquery keeps the planner from evaluating the cast early.
-const UNFINISHED: &str = "SELECT (SELECT 'idem: cannot commit an unfinished call; retry in a new transaction')::int";
+/// message. `concat` is not immutable, so the planner does not evaluate the cast early.
+const UNFINISHED: &str = "SELECT concat('idem: cannot commit an unfinished call; retry in a new transaction')::int";
 
 const UNIQUE_VIOLATION: &str = "23505";
-const SERIALIZATION_FAILURE: &str = "40001";
 const NO_TRANSACTION: &str = "25P01";
 
 const OVERLAPPING_CALL: &str = "another call in this transaction was cancelled or is still running";
 const BROKEN_GUARD: &str = "the body rolled back the transaction or cancelled a nested call";
+const OTHER_TABLE: &str = "the body changed the search_path to another idem_records, where duplicates would not find \
+    its result; use a pool for each search_path and set the path in its connect options, which keeps the records";
+
+/// Stands for the table of a call without a key.
+const NO_TABLE: u64 = 0;
+
+/// The reply to a statement of `claim!`.
+struct Claimed<const CONDITIONS: usize> {
+    reply: ClaimReply,
+    row: Option<Row>,
+    /// The OID of the `idem_records` to which the `search_path` leads.
+    table: u64,
+    conditions: [bool; CONDITIONS],
+}
 
 /// Names guards by nesting depth, which keeps the number of distinct statements in `pg_stat_statements` small.
 fn guard(depth: u32) -> String {
     format!("idem_call_{depth}")
+}
+
+/// Returns the statement that opens a guard's cursor. Its text names the claim's table, because a driver's transaction
+/// has no other place to keep that until the result is stored.
+fn declare(guard: &str, table: u64) -> String {
+    format!("DECLARE {guard} CURSOR WITH HOLD FOR {UNFINISHED} AS table_{table}_claimed")
 }
 
 /// Reads a record without locking its key.
@@ -122,7 +148,7 @@ pub async fn find_call<V, A: Adapter<V>>(tx: &mut A, request: &Claim) -> Result<
 /// because a duplicate may store its result under a different name, and the table's primary key would not reject that
 /// second result.
 pub async fn lock_call<V, A: Adapter<V>>(tx: &mut A, request: &Claim) -> Result<ClaimReply, StoreError> {
-    let (reply, _) = decide(tx, request, "idem_unguarded").await?;
+    let Claimed { reply, .. } = decide(tx, request, "idem_unguarded").await?;
     if let ClaimReply::Acquired(_) = reply {
         probe(tx, request).await.map_err(PostgresError::uncommitted)?;
     }
@@ -132,9 +158,9 @@ pub async fn lock_call<V, A: Adapter<V>>(tx: &mut A, request: &Claim) -> Result<
 /// Claims a key, and opens the guard if the body may run.
 pub async fn enter_call<V, A: Adapter<V>>(tx: &mut A, request: &Claim, depth: u32) -> Result<ClaimReply, StoreError> {
     let guard = guard(depth);
-    let (reply, row) = decide(tx, request, &guard).await?;
+    let Claimed { reply, row, table, .. } = decide(tx, request, &guard).await?;
     if let ClaimReply::Acquired(_) = reply {
-        open_guard(tx, &guard).await.map_err(PostgresError::uncommitted)?;
+        open_guard(tx, &guard, table).await.map_err(PostgresError::uncommitted)?;
         let superseded = supersede(tx, request, row).await;
         if !matches!(superseded, Ok(true)) {
             let undone = roll_back_call(tx, depth).await;
@@ -161,7 +187,7 @@ pub async fn finish_call<V, A: Adapter<V>>(
     depth: u32,
 ) -> Result<CompleteReply, StoreError> {
     let own_guard = guard(depth);
-    let reply = insert(tx, request, &own_guard, &guard(depth + 1)).await?;
+    let reply = insert(tx, &COMPLETE, request, &own_guard, &guard(depth + 1)).await?;
     if reply == CompleteReply::Completed {
         close_guard(tx, &own_guard).await?;
     }
@@ -174,7 +200,7 @@ pub async fn enter_keyless_call<V, A: Adapter<V>>(tx: &mut A, depth: u32) -> Res
     if !tx.query(OPEN_GUARDS, &[own_guard.as_bytes(); 2]).await.map_err(PostgresError::uncommitted)?.is_empty() {
         return Err(StoreError::Unavailable(OVERLAPPING_CALL.into()));
     }
-    match open_guard(tx, &own_guard).await {
+    match open_guard(tx, &own_guard, NO_TABLE).await {
         Ok(()) => Ok(true),
         Err(error) if error.sqlstate() == Some(NO_TRANSACTION) => Ok(false),
         Err(error) => Err(error.uncommitted()),
@@ -184,14 +210,7 @@ pub async fn enter_keyless_call<V, A: Adapter<V>>(tx: &mut A, depth: u32) -> Res
 /// Closes the guard of a call without a key.
 pub async fn finish_keyless_call<V, A: Adapter<V>>(tx: &mut A, depth: u32) -> Result<(), StoreError> {
     let own_guard = guard(depth);
-    let nested_guard = guard(depth + 1);
-    let open = tx
-        .query(OPEN_GUARDS, &[own_guard.as_bytes(), nested_guard.as_bytes()])
-        .await
-        .map_err(PostgresError::uncommitted)?;
-    if open != [own_guard.as_bytes()] {
-        return Err(StoreError::Unavailable(BROKEN_GUARD.into()));
-    }
+    check_guards(tx, &own_guard, &guard(depth + 1)).await?;
     close_guard(tx, &own_guard).await
 }
 
@@ -202,7 +221,7 @@ pub async fn roll_back_call<V, A: Adapter<V>>(tx: &mut A, depth: u32) -> Result<
 
 /// Claims a key without a guard.
 pub async fn claim<V, A: Adapter<V>>(tx: &mut A, request: &Claim) -> Result<ClaimReply, StoreError> {
-    let (reply, row) = decide(tx, request, "idem_unguarded").await?;
+    let Claimed { reply, row, .. } = decide(tx, request, "idem_unguarded").await?;
     if let ClaimReply::Acquired(_) = reply {
         execute(tx, "SAVEPOINT idem_unguarded; RELEASE idem_unguarded").await?;
         if !supersede(tx, request, row).await? {
@@ -214,47 +233,43 @@ pub async fn claim<V, A: Adapter<V>>(tx: &mut A, request: &Claim) -> Result<Clai
 
 /// Stores the result of a claim without a guard.
 pub async fn complete<V, A: Adapter<V>>(tx: &mut A, request: &Complete) -> Result<CompleteReply, StoreError> {
-    insert(tx, request, "", "").await
+    insert(tx, &COMPLETE, request, "", "").await
 }
 
 /// Makes the commit fail, because a claim without a guard has no savepoint to roll back to. Later claims find this
 /// cursor, and fail too.
 pub async fn undo_call<V, A: Adapter<V>>(tx: &mut A) -> Result<(), StoreError> {
-    execute_after_body(tx, &format!("DECLARE idem_unguarded CURSOR WITH HOLD FOR {UNFINISHED}")).await
+    execute_after_body(tx, &declare("idem_unguarded", NO_TABLE)).await
 }
 
-async fn decide<V, A: Adapter<V>>(
-    tx: &mut A,
-    request: &Claim,
-    guard: &str,
-) -> Result<(ClaimReply, Option<Row>), StoreError> {
-    let params = [request.identity.text().as_bytes(), guard.as_bytes()];
-    let (reply, row, [is_guard_open]) = ask(tx, request, CLAIM, &params).await?;
+async fn decide<V, A: Adapter<V>>(tx: &mut A, request: &Claim, guard: &str) -> Result<Claimed<2>, StoreError> {
+    let claimed = ask(tx, request, CLAIM, &[request.identity.text().as_bytes(), guard.as_bytes()]).await?;
+    let [is_schema_current, is_guard_open] = claimed.conditions;
+    if !is_schema_current {
+        warn_outdated_schema();
+    }
     if is_guard_open {
         // An overlapping or cancelled call has left its guard open. Rolling back to that guard would silently discard
         // what the caller has written since.
         return Err(StoreError::Unavailable(OVERLAPPING_CALL.into()));
     }
-    Ok((reply, row))
+    Ok(claimed)
 }
 
-/// Runs a statement of `claim!`. Returns the reply to `request`, the row, and whether each of its conditions holds.
+/// Runs a statement of `claim!`, and decides `request` from its row.
 async fn ask<V, A: Adapter<V>, const CONDITIONS: usize>(
     tx: &mut A,
     request: &Claim,
     statement: &'static str,
     params: &[&[u8]],
-) -> Result<(ClaimReply, Option<Row>, [bool; CONDITIONS]), StoreError> {
+) -> Result<Claimed<CONDITIONS>, StoreError> {
     let mut fields = Fields::first(tx.query(statement, params).await.map_err(PostgresError::uncommitted)?);
-    let is_schema_current = fields.flag()?;
-    let mut holds = [false; CONDITIONS];
-    for condition in &mut holds {
+    let mut conditions = [false; CONDITIONS];
+    for condition in &mut conditions {
         *condition = fields.flag()?;
     }
+    let table = fields.count()?;
     let has_lock = fields.flag()?;
-    if !is_schema_current {
-        warn_outdated_schema();
-    }
     let row = fields.row()?;
     let reply = match row.as_ref().and_then(Row::live).transpose() {
         Ok(live) => {
@@ -262,7 +277,8 @@ async fn ask<V, A: Adapter<V>, const CONDITIONS: usize>(
         }
         Err(corrupt) => ClaimReply::Corrupt(corrupt),
     };
-    Ok((if matches!(reply, ClaimReply::Acquired(_)) && !has_lock { LOCKED } else { reply }, row, holds))
+    let reply = if matches!(reply, ClaimReply::Acquired(_)) && !has_lock { LOCKED } else { reply };
+    Ok(Claimed { reply, row, table, conditions })
 }
 
 async fn probe<V, A: Adapter<V>>(tx: &mut A, request: &Claim) -> Result<(), PostgresError> {
@@ -284,6 +300,7 @@ async fn supersede<V, A: Adapter<V>>(tx: &mut A, request: &Claim, row: Option<Ro
 
 async fn insert<V, A: Adapter<V>>(
     tx: &mut A,
+    statements: &[&'static str],
     request: &Complete,
     own_guard: &str,
     nested_guard: &str,
@@ -292,7 +309,7 @@ async fn insert<V, A: Adapter<V>>(
     let ttl = request.retention.to_string();
     let params =
         [request.identity.text().as_bytes(), &record, ttl.as_bytes(), own_guard.as_bytes(), nested_guard.as_bytes()];
-    for statement in COMPLETE {
+    for statement in statements {
         match tx.query(statement, &params).await {
             Ok(rows) if rows.is_empty() => {}
             Ok(_) => return Ok(CompleteReply::Completed),
@@ -300,12 +317,23 @@ async fn insert<V, A: Adapter<V>>(
             Err(error) => return Err(error.uncommitted()),
         }
     }
-    Err(StoreError::Unavailable(BROKEN_GUARD.into()))
+    // If the guards are intact, only the table can have kept the last statement from writing.
+    check_guards(tx, own_guard, nested_guard).await?;
+    Err(StoreError::Config(OTHER_TABLE.into()))
+}
+
+/// Fails unless the call's own guard is open, and that of a nested call is not.
+async fn check_guards<V, A: Adapter<V>>(tx: &mut A, own_guard: &str, nested_guard: &str) -> Result<(), StoreError> {
+    let open = tx.query(OPEN_GUARDS, &[own_guard.as_bytes(), nested_guard.as_bytes()]).await;
+    if open.map_err(PostgresError::uncommitted)? != [own_guard.as_bytes()] {
+        return Err(StoreError::Unavailable(BROKEN_GUARD.into()));
+    }
+    Ok(())
 }
 
 /// Opens a guard. This fails outside a transaction, where the server rejects the savepoint.
-async fn open_guard<V, A: Adapter<V>>(tx: &mut A, guard: &str) -> Result<(), PostgresError> {
-    tx.execute(&format!("SAVEPOINT {guard}; DECLARE {guard} CURSOR WITH HOLD FOR {UNFINISHED}")).await
+async fn open_guard<V, A: Adapter<V>>(tx: &mut A, guard: &str, table: u64) -> Result<(), PostgresError> {
+    tx.execute(&format!("SAVEPOINT {guard}; {}", declare(guard, table))).await
 }
 
 /// Closes a guard. This also releases any savepoints that the body left open, because rolling back to one could

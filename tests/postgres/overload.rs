@@ -146,7 +146,10 @@ async fn a_store_call_sees_an_open_transaction_on_either_schema() {
     let Some(db) = Db::start(&[]).await else { return };
     for _ in 0..2 {
         let engine = engine(&db.pool);
-        let conflicts = async || assert_eq!(ship(&engine, "order").await.unwrap_err().kind(), ErrorKind::InFlight);
+        let conflicts = async || {
+            let duplicate = engine.operation("orders.ship").key("order").outside_tx();
+            assert_eq!(duplicate.run(async |_| Ok::<u32, Error>(7)).await.unwrap_err().kind(), ErrorKind::InFlight);
+        };
         let mut tx = db.pool.begin().await.unwrap();
         let call = engine.operation("orders.ship").key("order").run_in(&mut tx, async |_, _| {
             conflicts().await;

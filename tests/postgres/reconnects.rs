@@ -8,6 +8,7 @@ use idem::Engine;
 use idem::postgres::{PostgresError, PostgresStore};
 use idem::store::conformance::Intent;
 use idem::store::{Store as _, StoreError};
+use idem_core::protocol::Release;
 use sqlx::postgres::PgPoolOptions;
 use sqlx::{Connection as _, Executor as _, PgConnection};
 use test_support::Proxy;
@@ -50,6 +51,65 @@ async fn each_connection_is_replaced_at_most_twice_a_second() {
             let pauses = began.elapsed().as_millis() / PAUSE.as_millis();
             assert!(u128::from(opened) <= MAX_CONNECTIONS * (pauses + 2), "{opened} connections in {pauses} pauses");
         }
+    }
+}
+
+#[tokio::test]
+async fn a_write_is_repeated_only_on_a_new_connection_and_withdrawals_share_the_pause() {
+    let Some(db) = Db::start(&[]).await else { return };
+    db.run("CREATE ROLE app SUPERUSER LOGIN; ALTER ROLE app SET default_transaction_read_only = on").await;
+    let store = PostgresStore::new(&pool(&db.server.url().replace("postgres@", "app@")));
+    let sent = || db.server.log().unwrap().matches("in a read-only transaction").count() as u128;
+    // Each pause ends with a replacement, after which a write can be repeated twice.
+    let allowance = |began: Instant| 3 * (began.elapsed().as_millis() / PAUSE.as_millis() + 1);
+
+    let began = Instant::now();
+    for _ in 0..100 {
+        store.claim(&Intent::new().claim()).await.unwrap_err();
+    }
+    assert!(sent() <= 100 + allowance(began), "{} claims", sent());
+
+    let withdrawal = Release::unused(&Intent::new().claim());
+    let (before, began) = (sent(), Instant::now());
+    for _ in 0..100 {
+        store.release(&withdrawal).await.unwrap_err();
+    }
+    assert!(sent() - before <= allowance(began), "{} withdrawals", sent() - before);
+
+    db.run("ALTER ROLE app RESET ALL").await;
+    sleep(PAUSE).await;
+    for reply in join_all((0..20).map(|_| store.release(&withdrawal))).await {
+        reply.unwrap();
+    }
+}
+
+/// A connection dies with the runtime that opened it, and a write that finds it dead counts as abandoned.
+#[test]
+fn short_runtimes_can_share_a_store() {
+    let Some(server) = test_support::Postgres::start_or_skip(&[]) else { return };
+    server.psql(idem::postgres::SCHEMA).unwrap();
+    let new_runtime = || tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+    let options = PgPoolOptions::new().test_before_acquire(false);
+    let pool = new_runtime().block_on(async { options.connect_lazy(&server.url()).unwrap() });
+    let store = PostgresStore::with_pool(pool.clone()).unwrap();
+    // After every fourth, the store queries the server for them, on a connection that is dead too.
+    let mut abandoned = 0;
+    for round in 0.. {
+        if abandoned > 12 {
+            break;
+        }
+        assert!(round < 500, "the connections outlive their runtimes");
+        new_runtime().block_on(async {
+            // The engine would retry a write that is in doubt, but it takes `Unavailable` for an outage.
+            match store.release(&Release::unused(&Intent::new().claim())).await {
+                Ok(_) => {}
+                Err(StoreError::Ambiguous(_)) => abandoned += 1,
+                Err(error) => panic!("{error:?}"),
+            }
+            // This leaves a connection in the pool. A dead one can still serve a statement whose reply is immediate.
+            while pool.execute("SELECT").await.is_err() {}
+            eventually("the connections are idle", async || pool.num_idle() == pool.size() as usize).await;
+        });
     }
 }
 

@@ -61,7 +61,7 @@ pub trait Transaction<Via>: Send {
 
     /// Reports that the call has no claim, and will return or wait. No statement is running. Not public API.
     #[doc(hidden)]
-    fn leave_call(&mut self) {}
+    fn leave_call(&mut self, _is_replay: bool) {}
 
     /// Looks up the record of a claim, if possible without locking it. Not public API.
     #[doc(hidden)]

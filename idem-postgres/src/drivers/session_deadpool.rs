@@ -5,10 +5,12 @@
 use std::ptr;
 
 use deadpool_postgres::{Client, Pool, PoolError};
+use tokio_postgres::SimpleQueryMessage;
 
 use super::tokio_postgres::{TokioPostgres, convert};
 use crate::error::PostgresError;
-use crate::transaction::owned::{Owned, Session};
+use crate::transaction::owned::Owned;
+use crate::transaction::owned::session::Session;
 
 impl idem_core::store::Pool<TokioPostgres> for Pool {
     type Connection = Client;
@@ -28,10 +30,15 @@ impl Session for Checkout {
     type Pool = Pool;
     type Connection = Client;
 
-    const ROLLS_BACK_ON_RELEASE: bool = false;
+    const COUNTS_TRANSACTIONS: bool = false;
 
     fn pool_id(pool: &Pool) -> usize {
         ptr::from_ref(pool.manager()).addr()
+    }
+
+    fn watch(pool: &Pool) -> impl FnMut() -> bool + Send + 'static {
+        let pool = pool.weak();
+        move || pool.upgrade().is_some()
     }
 
     async fn acquire(pool: &Pool) -> Result<Self, PostgresError> {
@@ -50,14 +57,21 @@ impl Session for Checkout {
         self.0.as_mut().expect("only the end of the session takes the client")
     }
 
-    fn release(mut self) {
-        self.0 = None;
+    async fn commit(&mut self) -> Result<(), PostgresError> {
+        self.connection().batch_execute("COMMIT").await.map_err(convert)
     }
 
-    async fn roll_back(mut self) {
-        if self.connection().batch_execute("ROLLBACK").await.is_ok() {
-            self.release();
-        }
+    async fn roll_back(&mut self) -> Result<(), PostgresError> {
+        self.connection().batch_execute("ROLLBACK").await.map_err(convert)
+    }
+
+    async fn query_flag(&mut self, sql: &str) -> Result<bool, PostgresError> {
+        let messages = self.connection().simple_query(sql).await.map_err(convert)?;
+        Ok(messages.iter().any(|message| matches!(message, SimpleQueryMessage::Row(row) if row.get(0) == Some("t"))))
+    }
+
+    async fn release(mut self) {
+        self.0 = None;
     }
 }
 

@@ -3,7 +3,8 @@
 use idem_core::Identity;
 use idem_core::store::StoreError;
 
-use super::connections::{Connections, NO_PRIVILEGE, sqlstate};
+use super::connections::Connections;
+use crate::error::{NO_PRIVILEGE, sqlstate};
 use crate::row::Fields;
 
 /// Looks for the advisory lock that `idem_claim` takes in either schema version.

@@ -4,7 +4,8 @@ use idem_core::preflight::Grade::{Loses, Survives, Unknown};
 use idem_core::preflight::{Fault, Preflight};
 use idem_core::store::StoreError;
 
-use super::connections::{Connections, sqlstate};
+use super::connections::Connections;
+use crate::error::sqlstate;
 use crate::row::Fields;
 
 /// Reads the settings that affect durability.

@@ -2,8 +2,8 @@
 
 use idem_core::store::StoreError;
 
-use super::connections::{Connections, NO_PRIVILEGE, sqlstate};
-use crate::error::PostgresError;
+use super::connections::Connections;
+use crate::error::{NO_PRIVILEGE, PostgresError, sqlstate};
 
 /// Lists the schemas on the path that have a table to which this role can write. Any other table belongs to another
 /// service. `schema.sql` makes the same check before it creates a table.

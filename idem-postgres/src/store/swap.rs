@@ -14,11 +14,11 @@ use idem_core::record::Record;
 use idem_core::store::{StoreError, UpdateHint};
 use tokio::time::Instant;
 
-use super::abandoned::{Stalled, new_tag};
 use super::admission::Priority;
-use super::connections::{Connections, sqlstate};
+use super::connections::Connections;
 use super::statement::{Reply, Statement, is_caused_by};
-use crate::error::{PostgresError, warn_missing_swap_grant, warn_outdated_schema};
+use crate::abandoned::{Stalled, new_tag};
+use crate::error::{PostgresError, sqlstate, warn_missing_swap_grant, warn_outdated_schema};
 use crate::row::{Fields, Row};
 
 /// Calls `idem_swap`. `$6` is the [tag](Statement::tag).
@@ -93,6 +93,10 @@ impl Swapper {
             Some(UpdateHint::Claim { locked }) => (Expected::assumed(None), lowest, Some(locked)),
             Some(UpdateHint::Renew(record)) => (Expected::assumed(Some(record)), Priority::Renewal, None),
             Some(UpdateHint::Complete(record)) => (Expected::assumed(Some(record)), Priority::Normal, None),
+            // The engine retries each withdrawal by itself until the repair, so they share the pause of the connections.
+            Some(UpdateHint::Release) if connections.is_read_only() => {
+                return Err(PostgresError::read_only().uncommitted());
+            }
             Some(_) => (Expected::assumed(None), Priority::Normal, None),
             // Without a hint, start with a plain read, which lets operators inspect records on a replica or with only
             // the SELECT privilege. The read has the priority that a claim of this key would have, because a call with

@@ -3,121 +3,103 @@
 //! It needs no savepoint, because a failed call rolls back the whole transaction. It keeps the guard's cursor, which
 //! makes a body's own `COMMIT` fail, and shows whether the body has rolled back.
 
+mod open;
+mod pools;
+pub(crate) mod session;
+mod setup;
+
 use std::fmt;
 use std::time::Duration;
 
 use idem_core::protocol::locate::Finding;
 use idem_core::protocol::{Claim, ClaimReply, Complete, CompleteReply};
 use idem_core::store::{StoreError, Transaction};
-use tokio::runtime::Handle;
-use tokio::task::JoinHandle;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
 
+use self::open::{Ending, Open};
+use self::pools::PoolState;
+use self::session::Session;
 use super::{
-    LOCKED, SERIALIZATION_FAILURE, UNFINISHED, ask, execute, find_call, guard, insert, lock_call, probe_call, supersede,
+    COMPLETE, Claimed, LOCKED, NO_TABLE, declare, execute, find_call, guard, insert, lock_call, probe_call, supersede,
 };
 use crate::adapter::Adapter;
-use crate::error::PostgresError;
+use crate::error::{PostgresError, READ_ONLY, SERIALIZATION_FAILURE, sqlstate};
 
-/// A new transaction has no other call, so this replaces the check for an open guard. It returns instead whether all
-/// statements share one snapshot, and whether the transaction is read-only.
-const FIRST_CLAIM: &str = claim!(
-    "current_setting('transaction_isolation') IN ('repeatable read', 'serializable')",
-    "current_setting('transaction_read_only')::bool"
-);
-
-const READ_ONLY: &str = "Postgres is read-only, as a standby is";
-
-/// How long a rollback may wait for the server, and for a statement that a cancelled call has left running.
-const ROLLBACK_LIMIT: Duration = Duration::from_secs(30);
-
-/// A connection from a pool. Dropping a session must never let the pool lend the connection inside a transaction.
-pub trait Session: Send + Sized + 'static {
-    /// The driver's marker type.
-    type Via;
-    /// The driver's pool.
-    type Pool: Send + Sync;
-    /// What the body receives.
-    type Connection: Adapter<Self::Via>;
-
-    /// Whether the driver counts its transactions, and [`release`](Self::release) therefore sends a `ROLLBACK`.
-    const ROLLS_BACK_ON_RELEASE: bool;
-
-    /// Returns a number that all clones of `pool` share, and that no other live pool has.
-    fn pool_id(pool: &Self::Pool) -> usize;
-
-    /// Takes a connection from `pool`. This must be safe to cancel.
-    fn acquire(pool: &Self::Pool) -> impl Future<Output = Result<Self, PostgresError>> + Send;
-
-    /// Begins the transaction. If this fails or is cancelled, the next step is [`roll_back`](Self::roll_back).
-    fn begin(&mut self) -> impl Future<Output = Result<(), PostgresError>> + Send;
-
-    /// Returns the connection.
-    fn connection(&mut self) -> &mut Self::Connection;
-
-    /// Gives the pool a connection whose statements have all finished. It is inside a transaction if and only if
-    /// [`ROLLS_BACK_ON_RELEASE`](Self::ROLLS_BACK_ON_RELEASE) is set.
-    fn release(self);
-
-    /// Rolls back a connection in any state. The pool gets it back only if it is then outside a transaction.
-    fn roll_back(self) -> impl Future<Output = ()> + Send;
-}
+/// How long a failed call waits for its rollback, which is behind any statement that the body has left running.
+const ROLLBACK_WAIT: Duration = Duration::from_secs(1);
 
 /// A transaction that begins with its first statement, and ends with its call.
 pub struct Owned<S: Session> {
     pool: S::Pool,
-    /// The session, and the runtime on which it began. A call may be dropped outside that runtime.
-    open: Option<(S, Handle)>,
+    open: Option<Open<S>>,
+    /// Whether the claim has found a row, such as an expired one.
+    has_found_row: bool,
 }
 
 impl<S: Session> Owned<S> {
     pub(crate) fn new(pool: S::Pool) -> Self {
-        Self { pool, open: None }
+        Self { pool, open: None, has_found_row: false }
     }
 
-    /// Returns the connection, and first begins a transaction if there is none.
-    async fn begun(&mut self) -> Result<&mut S::Connection, StoreError> {
+    /// Returns the open transaction, and first begins one if there is none.
+    async fn begun(&mut self) -> Result<&mut Open<S>, StoreError> {
         if self.open.is_none() {
             let session = S::acquire(&self.pool).await.map_err(PostgresError::unconnected)?;
             // The session is stored before `BEGIN` is sent, so that a cancellation finds it and rolls it back.
-            let (session, _) = self.open.insert((session, Handle::current()));
-            if let Err(error) = session.begin().await {
-                self.spawn_rollback();
+            let open = self.open.insert(Open::new(session, PoolState::of::<S>(&self.pool)));
+            if let Err(error) = open.begin().await {
+                self.end(Ending::Failed(None));
                 // A pooler connects to the server only at this point.
                 return Err(error.unconnected());
             }
+            open.check_budget().await?;
         }
-        Ok(self.as_mut())
+        Ok(self.open())
     }
 
-    async fn open_guard(&mut self, depth: u32) -> Result<(), StoreError> {
-        execute(self.begun().await?, &format!("DECLARE {} CURSOR WITH HOLD FOR {UNFINISHED}", guard(depth))).await
+    /// Like [`begun`](Self::begun), for the statements of a migration, which precede the claim.
+    async fn set_up(&mut self) -> Result<&mut Open<S>, StoreError> {
+        if self.open.is_none() {
+            self.begun().await?.set_up("").await?;
+        }
+        Ok(self.open())
+    }
+
+    fn open(&mut self) -> &mut Open<S> {
+        self.open.as_mut().expect("a body runs only after its transaction has begun")
+    }
+
+    /// Fails a call whose body's first write would fail, which a consumer would count against its message.
+    fn refuse_read_only(&mut self) -> StoreError {
+        self.open().note_unwritable();
+        PostgresError::read_only().uncommitted()
     }
 
     async fn commit(&mut self, depth: u32) -> Result<(), StoreError> {
-        // `CLOSE` fails in a transaction that is aborted or has ended, where `COMMIT` would report success. `AND CHAIN`
-        // begins an empty transaction for the driver to roll back, which shares a round trip with the pool's ping.
-        let chain = if S::ROLLS_BACK_ON_RELEASE { " AND CHAIN" } else { "" };
-        let commit = format!("CLOSE {}; COMMIT{chain}", guard(depth));
-        self.as_mut().execute(&commit).await.map_err(PostgresError::at_commit)?;
-        self.release();
-        Ok(())
+        // `CLOSE` fails in a transaction that is aborted or has ended, where `COMMIT` would report success. The driver's
+        // own commit would only release a savepoint that the body has left open, so `AND CHAIN` begins an empty
+        // transaction for that commit to end.
+        let chain = if S::COUNTS_TRANSACTIONS { " AND CHAIN" } else { "" };
+        let open = self.open();
+        open.may_outlive_connection = true;
+        open.execute(&format!("CLOSE {}; COMMIT{chain}", guard(depth))).await.map_err(PostgresError::at_commit)
     }
 
-    fn release(&mut self) {
-        if let Some((session, _)) = self.open.take() {
-            session.release();
+    async fn end_committed(&mut self, has_record: bool) {
+        let Some(open) = self.open.take() else { return };
+        let sweep = if has_record { open.pool.sweeper.on_call() } else { None };
+        if S::COUNTS_TRANSACTIONS || sweep.is_some() {
+            open.end(Ending::Committed(sweep));
+        } else {
+            open.session.release().await;
         }
     }
 
-    /// Rolls back in a task, which first waits for any statement that is still running. Closing the connection would
-    /// not stop that statement, and would let the pool open another connection beside it.
-    fn spawn_rollback(&mut self) -> Option<JoinHandle<()>> {
-        let (session, runtime) = self.open.take()?;
-        // A runtime that has shut down drops the task at once, and sqlx needs a current runtime to drop a connection.
-        let _entered = runtime.enter();
-        Some(runtime.spawn(async move {
-            let _ = tokio::time::timeout(ROLLBACK_LIMIT, session.roll_back()).await;
-        }))
+    fn end(&mut self, ending: Ending) {
+        if let Some(open) = self.open.take() {
+            open.end(ending);
+        }
     }
 }
 
@@ -132,10 +114,10 @@ impl<S: Session> Transaction<S::Via> for Owned<S> {
 
     /// Waits for the rollback, so that an immediate retry finds the key free.
     async fn undo_call(&mut self, _: u32) -> Result<(), StoreError> {
-        if let Some(rollback) = self.spawn_rollback() {
-            // However the task ends, nothing can commit the transaction any more.
-            let _ = rollback.await;
-        }
+        let (ended, has_ended) = oneshot::channel();
+        self.end(Ending::Failed(Some(ended)));
+        // However the task ends, nothing can commit the transaction any more.
+        let _ = timeout(ROLLBACK_WAIT, has_ended).await;
         Ok(())
     }
 
@@ -143,76 +125,78 @@ impl<S: Session> Transaction<S::Via> for Owned<S> {
         Some(S::pool_id(&self.pool))
     }
 
-    fn leave_call(&mut self) {
-        if S::ROLLS_BACK_ON_RELEASE {
-            self.release();
-        } else {
-            self.spawn_rollback();
-        }
+    fn leave_call(&mut self, is_replay: bool) {
+        self.end(if is_replay { Ending::Replayed } else { Ending::Unclaimed });
     }
 
     async fn find_call(&mut self, request: &Claim) -> Result<Finding, StoreError> {
-        find_call(self.begun().await?, request).await
+        find_call(self.set_up().await?, request).await
     }
 
     async fn lock_call(&mut self, request: &Claim) -> Result<ClaimReply, StoreError> {
-        lock_call(self.begun().await?, request).await
+        let reply = lock_call(self.set_up().await?, request).await;
+        if reply.as_ref().err().and_then(sqlstate) == Some(READ_ONLY) {
+            return Err(self.refuse_read_only());
+        }
+        reply
     }
 
     async fn enter_call(&mut self, request: &Claim, depth: u32) -> Result<ClaimReply, StoreError> {
-        let tx = self.begun().await?;
-        let (reply, row, [keeps_snapshot, is_read_only]) =
-            ask(tx, request, FIRST_CLAIM, &[request.identity.text().as_bytes()]).await?;
+        let Claimed { reply, row, table, conditions: [keeps_snapshot, is_read_only] } =
+            self.begun().await?.claim(request).await?;
         if let ClaimReply::Acquired(_) = reply {
-            // The body's first write would fail, which a consumer would count against its message.
             if is_read_only {
-                return Err(StoreError::Unavailable(PostgresError::new(Some("25006"), READ_ONLY).into()));
+                return Err(self.refuse_read_only());
             }
+            self.has_found_row = row.is_some();
+            let tx = self.open();
             // The snapshot is older than the lock, so it can hide a duplicate that has committed in between.
             let is_stale = match supersede(tx, request, row).await {
                 Ok(true) => keeps_snapshot && probe_call(tx, request).await?.is_some(),
                 Ok(false) => return Ok(LOCKED),
-                Err(error) if is_serialization_failure(&error) => true,
+                Err(error) if sqlstate(&error) == Some(SERIALIZATION_FAILURE) => true,
                 Err(error) => return Err(error),
             };
             if is_stale {
                 return Ok(ClaimReply::InFlight { left: Duration::ZERO });
             }
-            self.open_guard(depth).await?;
+            execute(tx, &declare(&guard(depth), table)).await?;
         }
         Ok(reply)
     }
 
     async fn finish_call(&mut self, request: &Complete, depth: u32) -> Result<CompleteReply, StoreError> {
-        let reply = insert(self.as_mut(), request, &guard(depth), &guard(depth + 1)).await?;
+        // Without a row at the claim, there is no expired one to replace, so the plain insert is enough.
+        let statements = if self.has_found_row { &COMPLETE[..] } else { &COMPLETE[2..] };
+        let reply = insert(self.open(), statements, request, &guard(depth), &guard(depth + 1)).await?;
         if reply == CompleteReply::Completed {
             self.commit(depth).await?;
+            self.end_committed(true).await;
         }
         Ok(reply)
     }
 
     async fn enter_keyless_call(&mut self, depth: u32) -> Result<bool, StoreError> {
-        self.open_guard(depth).await.map(|()| true)
+        let is_read_only = self.begun().await?.set_up(&format!("{};", declare(&guard(depth), NO_TABLE))).await?;
+        if is_read_only { Err(self.refuse_read_only()) } else { Ok(true) }
     }
 
     async fn finish_keyless_call(&mut self, depth: u32) -> Result<(), StoreError> {
-        self.commit(depth).await
+        self.commit(depth).await?;
+        self.end_committed(false).await;
+        Ok(())
     }
-}
-
-fn is_serialization_failure(error: &StoreError) -> bool {
-    PostgresError::find(error).and_then(PostgresError::sqlstate) == Some(SERIALIZATION_FAILURE)
 }
 
 impl<S: Session> AsMut<S::Connection> for Owned<S> {
     fn as_mut(&mut self) -> &mut S::Connection {
-        self.open.as_mut().expect("a body runs only after its transaction has begun").0.connection()
+        self.open().session.connection()
     }
 }
 
 impl<S: Session> Drop for Owned<S> {
     fn drop(&mut self) {
-        self.spawn_rollback();
+        self.end(Ending::Failed(None));
     }
 }
 

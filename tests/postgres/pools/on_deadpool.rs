@@ -11,8 +11,9 @@ use idem::idempotent;
 use suite::{BoxError, Shop};
 use tokio_postgres::NoTls;
 
-/// `BEGIN`, the claim, the guard, the result and `COMMIT`.
-const ROUND_TRIPS_OF_A_FIRST_CALL: u64 = 5;
+/// A first call takes `BEGIN`, the claim, the guard, the result and `COMMIT`. A replay takes the first two, and its
+/// caller does not wait for the `COMMIT`.
+const ROUND_TRIPS: (u64, u64) = (5, 3);
 
 fn connect(url: &str, size: u32, timeout: Duration) -> Pool {
     let builder = Pool::builder(Manager::new(url.parse().expect("a valid URL"), NoTls)).runtime(Runtime::Tokio1);
@@ -34,9 +35,8 @@ async fn insert(db: &mut Connection, order: &str) -> Result<(), BoxError> {
     Ok(())
 }
 
-/// Makes a write of the service's own, outside a transaction.
-async fn note(pool: &Pool) -> Result<(), BoxError> {
-    run(&mut pool.get().await?, "INSERT INTO notes DEFAULT VALUES").await
+async fn run_outside(pool: &Pool, sql: &'static str) -> Result<(), BoxError> {
+    run(&mut pool.get().await?, sql).await
 }
 
 #[idempotent(name = "deadpool.order", key = order, tx = db, detach)]

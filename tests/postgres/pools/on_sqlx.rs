@@ -5,12 +5,13 @@ mod suite;
 
 use std::time::Duration;
 
-use sqlx::postgres::PgPoolOptions;
+use sqlx::postgres::{PgAdvisoryLock, PgPoolOptions};
 use sqlx::{Connection as _, Executor, PgConnection as Connection, PgPool as Pool};
-use suite::{BoxError, Shop, call, pay};
+use suite::{BoxError, Shop, call, eventually, note, pay};
 
-/// `BEGIN`, the claim, the guard, the result, `COMMIT`, and the ping with which the pool takes a connection back.
-const ROUND_TRIPS_OF_A_FIRST_CALL: u64 = 6;
+/// A first call takes `BEGIN`, the claim, the guard, the result and `COMMIT`, and a replay takes the first two. A task
+/// then sends the driver's `COMMIT`, and the ping with which the pool takes a connection back.
+const ROUND_TRIPS: (u64, u64) = (7, 4);
 
 /// The pool does not test idle connections, because it would close one whose test is cancelled.
 fn connect(url: &str, size: u32, timeout: Duration) -> Pool {
@@ -32,9 +33,8 @@ async fn insert(db: &mut Connection, order: &str) -> Result<(), BoxError> {
     Ok(())
 }
 
-/// Makes a write of the service's own, outside a transaction.
-async fn note(pool: &Pool) -> Result<(), BoxError> {
-    pool.execute("INSERT INTO notes DEFAULT VALUES").await?;
+async fn run_outside(pool: &Pool, sql: &'static str) -> Result<(), BoxError> {
+    pool.execute(sql).await?;
     Ok(())
 }
 
@@ -80,6 +80,24 @@ async fn the_services_own_transactions_work_after_any_call() {
     }
     assert_eq!(shop.stored(), (2, 2));
     assert!(!pay(&pool, "d").await.unwrap().is_replayed());
+}
+
+#[tokio::test]
+async fn a_body_whose_statement_fails_does_not_leave_its_advisory_lock_in_the_pool() {
+    let Some(shop) = Shop::start(&[]) else { return };
+    let pool = shop.pool(1);
+    for is_ignored in [false, true] {
+        let locking = call("order").run_on(&pool, async |db, _| {
+            let lock = PgAdvisoryLock::new("stock");
+            let mut guard = lock.acquire(db).await?;
+            let result = run(guard.as_mut(), "SELECT 1 / 0").await;
+            if is_ignored { Ok(()) } else { result }
+        });
+        locking.await.unwrap_err();
+        let locks = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'";
+        eventually("the lock is released", || shop.number(locks) == 0).await;
+    }
+    assert!(!pay(&pool, "order").await.unwrap().is_replayed());
 }
 
 #[tokio::test]

@@ -4,23 +4,30 @@
 mod cancellation;
 #[path = "suite/failures.rs"]
 mod failures;
+#[path = "suite/recovery.rs"]
+mod recovery;
+#[path = "suite/sweeps.rs"]
+mod sweeps;
 
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
 use idem::call::Call;
+use idem::store::StoreErrorKind;
 use idem::{Engine, Error, ErrorKind, OnConflict, Outcome, Policy};
 use test_support::postgres::PgBouncer;
 use test_support::{Postgres, Proxy};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
-use super::{Connection, Pool, ROUND_TRIPS_OF_A_FIRST_CALL, connect, insert, is_idle, note, run};
+use super::{Connection, Pool, ROUND_TRIPS, connect, insert, is_idle, run, run_outside};
 
 pub(super) type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// A limit that only a hang exceeds.
 const LIMIT: Duration = Duration::from_secs(20);
+
+const UNAVAILABLE: ErrorKind = ErrorKind::Store(StoreErrorKind::Unavailable);
 
 /// A private server, with a table for the calls and one for the service's own writes.
 pub(super) struct Shop {
@@ -80,6 +87,20 @@ pub(super) fn call(order: &str) -> Call {
     engine().operation("pay").key(order)
 }
 
+fn keyless_call() -> Call {
+    engine().operation("pay").policy(Policy::inherit().run_without_key()).key(&None::<&str>)
+}
+
+/// Returns a call with the key "order", and one without a key.
+fn calls() -> [Call; 2] {
+    [call("order"), keyless_call()]
+}
+
+/// Makes a write of the service's own, outside a transaction.
+pub(super) async fn note(pool: &Pool) -> Result<(), BoxError> {
+    run_outside(pool, "INSERT INTO notes DEFAULT VALUES").await
+}
+
 pub(super) async fn pay(pool: &Pool, order: &str) -> Result<Outcome<()>, BoxError> {
     call(order).run_on(pool, async |db, _| insert(db, order).await.map(Outcome::from)).await
 }
@@ -88,7 +109,15 @@ fn idem_error<T: std::fmt::Debug>(result: Result<T, BoxError>) -> Error {
     *result.expect_err("an error").downcast().expect("an error of idem")
 }
 
-async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
+/// Lets the tasks that are ready start their timers, and then moves the clock.
+async fn skip_ahead(duration: Duration) {
+    tokio::time::sleep(Duration::from_millis(10)).await;
+    tokio::time::pause();
+    tokio::time::advance(duration).await;
+    tokio::time::resume();
+}
+
+pub(super) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
     let began = Instant::now();
     while !condition() {
         assert!(began.elapsed() < LIMIT, "timed out waiting until {what}");
@@ -134,8 +163,60 @@ async fn a_first_call_and_a_replay_take_a_fixed_number_of_round_trips() {
         eventually("the pool has its connection", || is_idle(&pool)).await;
         calls.push((outcome.is_replayed(), proxy.round_trips() - before));
     }
-    // A replay takes `BEGIN` and the claim, and its caller does not wait for the `ROLLBACK`.
-    assert_eq!(calls[1..], [(false, ROUND_TRIPS_OF_A_FIRST_CALL), (true, 3)]);
+    assert_eq!(calls[1..], [(false, ROUND_TRIPS.0), (true, ROUND_TRIPS.1)]);
+}
+
+#[tokio::test]
+async fn successful_calls_and_replays_count_as_commits_and_other_outcomes_as_rollbacks() {
+    let Some(shop) = Shop::start(&[]) else { return };
+    let pool = shop.pool(1);
+    for order in 0..20 {
+        pay(&pool, &(order / 2).to_string()).await.unwrap();
+    }
+    keyless_call().run_on(&pool, async |db, _| insert(db, "order").await).await.unwrap();
+    let mismatch = call("0").fingerprint(&2).run_on(&pool, async |_, _| Ok::<_, BoxError>(())).await;
+    assert_eq!(idem_error(mismatch).kind(), ErrorKind::Mismatch);
+    call("declined").run_on(&pool, async |_, _| Err::<(), BoxError>("declined".into())).await.unwrap_err();
+
+    // A session reports its statistics when it ends.
+    eventually("the pool has its connection", || is_idle(&pool)).await;
+    shop.sql("SELECT pg_terminate_backend(pid, 20000) FROM pg_stat_activity WHERE query NOT LIKE '%pg_terminate%' AND backend_type = 'client backend'");
+    assert_eq!(shop.number("SELECT xact_rollback FROM pg_stat_database WHERE datname = 'postgres'"), 2);
+}
+
+#[tokio::test]
+async fn a_body_that_selects_another_table_fails_with_config() {
+    let Some(shop) = Shop::start(&[]) else { return };
+    shop.sql(&format!("CREATE SCHEMA tenant; SET search_path = tenant; {}", idem::postgres::SCHEMA));
+    let pool = shop.pool(1);
+    let book = async |db: &mut Connection, path| {
+        insert(db, "order").await?;
+        run(db, path).await
+    };
+    let other_table = "SET LOCAL search_path = tenant, public";
+    let on_pool = call("order").run_on(&pool, async |db, _| book(db, other_table).await).await;
+    let joined = keyless_call()
+        .run_on(&pool, async |db, _| call("order").run_in(db, async |db, _| book(db, other_table).await).await);
+    for error in [on_pool, joined.await].map(idem_error) {
+        assert_eq!(error.kind(), ErrorKind::Config);
+        assert!(error.to_string().contains("a pool for each search_path"), "{error}");
+    }
+    assert_eq!((shop.stored(), shop.number("SELECT count(*) FROM tenant.idem_records")), ((0, 0), 0));
+
+    let same_table = "SET LOCAL search_path = public, tenant";
+    call("order").run_on(&pool, async |db, _| book(db, same_table).await).await.unwrap();
+    assert!(pay(&pool, "order").await.unwrap().is_replayed());
+}
+
+#[tokio::test]
+async fn a_body_that_keeps_another_role_is_first_advised_to_reset_it() {
+    let Some(shop) = Shop::start(&[]) else { return };
+    shop.sql("CREATE ROLE tenant");
+    let pool = shop.pool(1);
+    let error = idem_error(call("order").run_on(&pool, async |db, _| run(db, "SET LOCAL ROLE tenant").await).await);
+    let message = error.to_string();
+    assert!(message.split("grant").next().unwrap().contains("RESET ROLE"), "{message}");
+    call("order").run_on(&pool, async |db, _| run(db, "SET LOCAL ROLE tenant; RESET ROLE").await).await.unwrap();
 }
 
 #[tokio::test]

@@ -22,9 +22,9 @@ const HAS_UNSWEPT_ROWS: &str = "
     SET LOCAL statement_timeout = '2s'; SET LOCAL enable_seqscan = off; SET LOCAL jit = off;
     SELECT EXISTS (SELECT FROM idem_records WHERE expires_at < now() - interval '1 day')";
 
-const SCHEDULE_SWEEP: &str = "Some records expired more than a day ago and have not been deleted. A \
-    `PostgresStore` deletes them only while it gets calls, so run `CALL idem_sweep()` with the service's search_path. \
-    If the service uses `tx` with another store, schedule that about once an hour.";
+const SCHEDULE_SWEEP: &str = "Some records expired more than a day ago and have not been deleted. Only \
+    calls on a pool or a `PostgresStore` delete them, so run `CALL idem_sweep()` with the service's search_path. If \
+    all of the service's calls join its own transactions, schedule that about once an hour.";
 
 /// Returns whether the store's commits wait for a standby that is not connected.
 ///

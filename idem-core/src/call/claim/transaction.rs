@@ -66,7 +66,7 @@ impl Claiming {
                     None => (0, self.enter(tx, self.claim.clone(), false).await),
                 };
                 if !matches!(decision, Ok(Decision::Acquired(..))) {
-                    tx.leave_call();
+                    tx.leave_call(matches!(decision, Ok(Decision::Replay { .. })));
                 }
                 let Some(pause) = waiting.next_pause(&decision, self.policy.get_on_conflict()) else {
                     break (index, decision);

@@ -11,11 +11,12 @@ use super::{BoxError, Connection, Shop, call, eventually, insert, is_idle, note,
 
 impl Shop {
     /// Cancels a call whose body is `book` after each number of polls, and then writes on the same connection.
+    /// Returns how many connections the pool has opened.
     pub(in super::super) async fn cancel_everywhere(
         &self,
         port: u16,
         book: impl AsyncFn(&mut Connection, &str) -> Result<(), BoxError>,
-    ) {
+    ) -> u64 {
         // The delay makes every round trip a suspension point.
         let proxy = Proxy::start(port).expect("a proxy");
         proxy.delay(Direction::ToClient, Duration::from_millis(2));
@@ -51,37 +52,39 @@ impl Shop {
         }
         assert_eq!(self.stored(), (orders, orders));
         eventually("all transactions end", || self.open_transactions() == 0).await;
-        assert_eq!(proxy.connections().accepted, 1, "a cancellation closed the connection");
+        proxy.connections().accepted
     }
 }
 
 #[tokio::test]
 async fn a_call_that_is_cancelled_at_any_poll_loses_no_other_write() {
     let Some(shop) = Shop::start(&[]) else { return };
-    shop.cancel_everywhere(shop.server.port(), insert).await;
+    assert_eq!(shop.cancel_everywhere(shop.server.port(), insert).await, 1, "a cancellation closed the connection");
 }
 
 #[tokio::test]
 async fn a_call_that_is_cancelled_at_any_poll_loses_no_other_write_behind_pgbouncer() {
     let Some(shop) = Shop::start(&[]) else { return };
     let Some(bouncer) = PgBouncer::as_documented_or_skip(&shop.server) else { return };
-    shop.cancel_everywhere(bouncer.port(), insert).await;
+    assert_eq!(shop.cancel_everywhere(bouncer.port(), insert).await, 1, "a cancellation closed the connection");
 }
 
 #[tokio::test]
-async fn the_rollback_waits_for_an_abandoned_statement_and_keeps_the_connection_even_if_that_fails() {
+async fn the_rollback_waits_for_an_abandoned_statement_and_keeps_the_connection() {
     let Some(shop) = Shop::start(&[]) else { return };
+    shop.sql("CREATE SEQUENCE gate");
     let proxy = Proxy::start(shop.server.port()).unwrap();
     let pool = pool_at(proxy.port(), 1);
     let stuck = call("order").run_on(&pool, async |db, _| {
         insert(db, "order").await?;
-        run(db, "SELECT pg_sleep(600)").await
+        run(db, "DO $$ BEGIN WHILE NOT (SELECT is_called FROM gate) LOOP PERFORM pg_sleep(0.01); END LOOP; END $$")
+            .await
     });
     tokio::select! {
         output = stuck => panic!("{output:?}"),
         () = eventually("the statement runs", || shop.sessions("wait_event = 'PgSleep'") == 1) => {}
     }
-    shop.sql("SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'PgSleep'");
+    shop.sql("SELECT nextval('gate')");
     assert!(!pay(&pool, "order").await.unwrap().is_replayed());
     assert_eq!((shop.stored(), proxy.connections().accepted), ((1, 1), 1));
 }

@@ -3,23 +3,17 @@
 use std::future::pending;
 use std::time::Duration;
 
+use idem::ErrorKind;
 use idem::call::Call;
 use idem::postgres::PostgresError;
 use idem::store::StoreErrorKind;
-use idem::{ErrorKind, Policy};
 use test_support::Proxy;
 use tokio::sync::Notify;
 
 use super::{
-    BoxError, Pool, Shop, call, connect, engine, eventually, idem_error, insert, note, pay, pool_at, run, url,
+    BoxError, Pool, Shop, UNAVAILABLE, call, calls, connect, eventually, idem_error, insert, note, pay, pool_at, run,
+    url,
 };
-
-const UNAVAILABLE: ErrorKind = ErrorKind::Store(StoreErrorKind::Unavailable);
-
-/// Returns a call with the key "order", and one without a key.
-fn calls() -> [Call; 2] {
-    [call("order"), engine().operation("pay").policy(Policy::inherit().run_without_key()).key(&None::<&str>)]
-}
 
 impl Shop {
     /// Checks that nothing was committed, and that the pool's only connection is outside a transaction.
@@ -131,7 +125,8 @@ const PAUSE_COMMIT: &str = "
 
 #[tokio::test]
 async fn a_lost_reply_to_commit_is_ambiguous_and_its_retry_replays() {
-    let Some(shop) = Shop::start(&[]) else { return };
+    // A check would end the trigger, and the commit with it.
+    let Some(shop) = Shop::start(&["client_connection_check_interval=1h"]) else { return };
     shop.sql(PAUSE_COMMIT);
     let proxy = Proxy::start(shop.server.port()).unwrap();
     let pool = pool_at(proxy.port(), 1);

@@ -4,25 +4,22 @@ use std::mem::replace;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-use super::connections::Connections;
+use crate::error::PostgresError;
 
 /// Deletes one batch. Postgres runs this message as one transaction, so a process that stops meanwhile leaves no row
 /// locked.
 ///
 /// The commit waits for no standby, because a lost deletion is harmless. The planner's settings rule out the plans that
 /// read the whole table.
-const SWEEP: &str = "
+pub(crate) const SWEEP: &str = "
     SET LOCAL transaction_isolation = 'read committed'; SET LOCAL synchronous_commit = off;
     SET LOCAL lock_timeout = '100ms'; SET LOCAL statement_timeout = '10s';
     SET LOCAL enable_seqscan = off; SET LOCAL enable_sort = off; SET LOCAL jit = off;
     DELETE FROM idem_records WHERE identity = ANY (ARRAY(
         SELECT identity FROM idem_records WHERE expires_at < now() - interval '1 hour'
         ORDER BY expires_at LIMIT 1000 FOR UPDATE SKIP LOCKED))";
-/// Longer than the script's `statement_timeout`, so that it expires only if the server is silent.
-const TIMEOUT: Duration = Duration::from_secs(15);
 const QUERY_CANCELED: &str = "57014";
 
 /// A sweep is due after this many calls, or at the first call after `INTERVAL`.
@@ -33,7 +30,7 @@ const INTERVAL: Duration = Duration::from_secs(60);
 const PAUSE: u32 = 5;
 
 #[derive(Debug, Default)]
-pub(super) struct Sweeper(Arc<Mutex<State>>);
+pub(crate) struct Sweeper(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -46,40 +43,33 @@ struct State {
 }
 
 impl Sweeper {
-    /// Counts a call, and starts a sweep if one is due.
-    pub(super) fn on_call(&self, connections: &Connections) {
-        // A call with `tx` can run on another executor.
-        if Handle::try_current().is_ok() && self.begin() {
-            let sweep = Sweep { state: Arc::clone(&self.0), started_at: Instant::now(), has_failed: false };
-            connections.runtime().spawn(sweep.run(connections.clone()));
-        }
-    }
-
-    fn begin(&self) -> bool {
+    /// Counts a call, and returns a sweep if one is due. The caller then runs [`SWEEP`].
+    pub(crate) fn on_call(&self) -> Option<Sweep> {
         let mut state = lock(&self.0);
         state.calls = state.calls.saturating_add(1);
         let wait = if state.calls >= CALLS { Duration::ZERO } else { INTERVAL };
-        let is_due = !state.is_running && state.paused_until.is_none_or(|until| until + wait <= Instant::now());
-        if is_due {
-            state.calls = 0;
-            state.is_running = true;
+        if state.is_running || state.paused_until.is_some_and(|until| Instant::now() < until + wait) {
+            return None;
         }
-        is_due
+        state.calls = 0;
+        state.is_running = true;
+        Some(Sweep { state: Arc::clone(&self.0), started_at: Instant::now(), has_failed: false })
     }
 }
 
 /// A running sweep. It ends when it is dropped, which also happens if its runtime shuts down.
-struct Sweep {
+pub(crate) struct Sweep {
     state: Arc<Mutex<State>>,
     started_at: Instant,
     has_failed: bool,
 }
 
 impl Sweep {
-    async fn run(mut self, connections: Connections) {
-        let Err(error) = connections.run_in_background(SWEEP, TIMEOUT).await else { return };
+    /// Ends the sweep with the result of [`SWEEP`].
+    pub(crate) fn end(mut self, result: &Result<(), PostgresError>) {
+        let Err(error) = result else { return };
         self.has_failed = true;
-        // Calls report an outage themselves, but they can succeed while the store lacks a grant or the expiry index.
+        // Calls report an outage themselves, but they can succeed without a grant or the expiry index.
         let is_lasting = error.advice().is_some() || error.sqlstate() == Some(QUERY_CANCELED);
         if is_lasting && !replace(&mut lock(&self.state).has_warned, true) {
             tracing::warn!(%error, "cannot delete expired records");
