@@ -58,6 +58,7 @@ use crate::timeout;
 /// | <a id="store_error"></a><a id="shut_down"></a><a id="not_durable"></a>`store_error`, `shut_down`, `not_durable` | 503 | yes | The service is unavailable |
 /// | <a id="result_not_kept"></a>`result_not_kept` | 500, or 409 under [`discard_result`](idem_core::Policy::discard_result) | no | The handler ran, but its response was not stored |
 /// | <a id="unrecorded"></a><a id="undecodable"></a><a id="corrupt"></a>`unrecorded`, `undecodable`, `corrupt` | 500 | no | The response is unavailable |
+/// | <a id="constraint"></a>`constraint` | 500 | no | The handler's writes violated a database constraint, and were rolled back |
 /// | <a id="no_engine"></a><a id="config"></a>`no_engine`, `config` | 500 | no | The service is misconfigured |
 ///
 /// Behind a [`webhook`](crate::IdempotencyLayer::webhook), every retryable problem has status 503 and no `Retry-After`.
@@ -275,6 +276,7 @@ impl From<ErrorKind> for Problem {
             ErrorKind::Store(_) | ErrorKind::ShutDown | ErrorKind::NotDurable => ("The service is unavailable", RETRY),
             ErrorKind::ResultNotKept => ("The response to the original request was not stored", NO_NEW_KEY),
             ErrorKind::NoEngine | ErrorKind::Config => ("The service is misconfigured", NO_NEW_KEY),
+            ErrorKind::Constraint => ("The request could not be committed", NO_NEW_KEY),
             _ => ("The response is unavailable", NO_NEW_KEY),
         };
         Self {

@@ -314,7 +314,7 @@ async fn insert<V, A: Adapter<V>>(
             Ok(rows) if rows.is_empty() => {}
             Ok(_) => return Ok(CompleteReply::Completed),
             Err(error) if error.sqlstate() == Some(UNIQUE_VIOLATION) => return Ok(CompleteReply::Lost),
-            Err(error) => return Err(error.uncommitted()),
+            Err(error) => return Err(error.after_body()),
         }
     }
     // If the guards are intact, only the table can have kept the last statement from writing.
@@ -325,7 +325,7 @@ async fn insert<V, A: Adapter<V>>(
 /// Fails unless the call's own guard is open, and that of a nested call is not.
 async fn check_guards<V, A: Adapter<V>>(tx: &mut A, own_guard: &str, nested_guard: &str) -> Result<(), StoreError> {
     let open = tx.query(OPEN_GUARDS, &[own_guard.as_bytes(), nested_guard.as_bytes()]).await;
-    if open.map_err(PostgresError::uncommitted)? != [own_guard.as_bytes()] {
+    if open.map_err(PostgresError::after_body)? != [own_guard.as_bytes()] {
         return Err(StoreError::Unavailable(BROKEN_GUARD.into()));
     }
     Ok(())

@@ -28,7 +28,7 @@ const DEFAULT_MIN_AGE: Duration = Duration::from_secs(15 * 60);
 /// | `InFlight` | Retry after [`Error::retry_after`], at least 100 ms, plus jitter | Only after [`max_age`](Self::max_age) |
 /// | `Store` or `NotDurable` | Retry with backoff | No |
 /// | An error that [`transient`](Self::transient) selects, or `Store` after a `tx` body has run | Retry with backoff | Only after `max_age` |
-/// | Any other handler error, a panic, a timeout, or `LeaseLost` | Retry with backoff | Yes |
+/// | Any other handler error, a panic, a timeout, `LeaseLost` or `Constraint` | Retry with backoff | Yes |
 /// | An unparsable payload, or an error that [`permanent`](Self::permanent) selects | Dead-letter | |
 /// | `Mismatch`, `InvalidKey`, `UnknownOutcome`, `Exhausted`, `Corrupt`, `Undecodable`, `ResultNotKept` or `Unrecorded` | Dead-letter | |
 /// | `ShutDown` | Leave the message queued, and stop | No |

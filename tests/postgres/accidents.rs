@@ -64,7 +64,7 @@ async fn a_swallowed_error_that_aborts_the_transaction_fails_the_call() {
     };
     let error = call.run_in(&mut *tx, swallows).await.unwrap_err();
     assert!(error.is_retryable() && !error.may_have_run(), "{error:?}");
-    assert!(error.follows_body(), "{error:?}");
+    assert!(error.follows_body() && error.to_string().contains("ignored a failed statement"), "{error:?}");
     tx.commit().await.expect("nothing is told here");
 }
 

@@ -33,13 +33,13 @@ impl Call {
     /// - [`Store`](crate::ErrorKind::Store) if the pool has no connection in time, or the transaction cannot commit. If
     ///   the reply to `COMMIT` is lost, it is [`Ambiguous`](crate::store::StoreErrorKind::Ambiguous), and a retry
     ///   replays the result if the commit has succeeded.
+    /// - [`Constraint`](crate::ErrorKind::Constraint) if the commit violates a deferred constraint.
     /// - [`Config`](crate::ErrorKind::Config) if an enclosing call has a transaction on the same pool.
     ///
     /// # Cancellation
     ///
     /// After a cancellation or a panic, a task rolls the transaction back, unless its commit has begun. Either way, a
-    /// retry is safe. The rollback waits for a running statement, and closes the connection after 30 seconds, except on
-    /// sqlx 0.9, whose pool keeps waiting.
+    /// retry is safe. The rollback waits for a running statement, and closes the connection after 30 seconds.
     pub async fn run_on<Via, P, R>(self, pool: &P, body: impl AsyncFnOnce(&mut P::Connection, Attempt) -> R) -> R
     where
         P: Pool<Via>,

@@ -125,6 +125,36 @@ pub trait Transaction<Via>: Send {
     }
 }
 
+/// The cause of [`StoreError::Unavailable`] if a transaction cannot commit because of what its body has done. The call
+/// reports this instead of the store's error. Not public API.
+#[doc(hidden)]
+#[derive(Debug, thiserror::Error)]
+pub enum BodyFault {
+    /// The commit has violated a constraint.
+    #[error("the body's writes violate a deferred constraint, so the transaction was rolled back")]
+    Constraint(#[source] Cause),
+    /// The transaction was aborted when the body returned. The ignored error may have been temporary, as a deadlock is.
+    #[error(
+        "the body ignored a failed statement, so the transaction cannot commit; return that error, run the statement \
+         in a savepoint, or avoid the error with `ON CONFLICT`"
+    )]
+    IgnoredError(#[source] Cause),
+}
+
+impl From<BodyFault> for StoreError {
+    fn from(fault: BodyFault) -> Self {
+        Self::Unavailable(fault.into())
+    }
+}
+
+impl StoreError {
+    /// Returns the body's fault that has caused this error, or else the error itself.
+    pub(crate) fn into_body_fault(self) -> Result<BodyFault, Self> {
+        let Self::Unavailable(cause) = self else { return Err(self) };
+        cause.downcast().map(|fault| *fault).map_err(Self::Unavailable)
+    }
+}
+
 tokio::task_local! {
     static DEPTH: u32;
 }

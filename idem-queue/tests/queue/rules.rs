@@ -135,6 +135,25 @@ async fn a_missing_replica_is_an_outage() {
     assert!(matches!(first(error), Disposition::Retry(_)));
 }
 
+#[cfg(feature = "outbox")]
+#[tokio::test]
+async fn a_constraint_that_fails_at_the_commit_counts_like_the_handlers_own_error() {
+    let Some(server) = test_support::Postgres::start_or_skip(&[]) else { return };
+    server.psql(idem::postgres::SCHEMA).unwrap();
+    server.psql("CREATE TABLE seats (number int UNIQUE INITIALLY DEFERRED)").unwrap();
+    let pool = sqlx::PgPool::connect(&server.url()).await.unwrap();
+    let call = Engine::transactions_only().build().unwrap().operation("book").key("a");
+    let booking = call.run_on(&pool, async |db, _| {
+        sqlx::query("INSERT INTO seats VALUES (1), (1)").execute(db).await?;
+        anyhow::Ok(())
+    });
+    let result = booking.await;
+    let rules = Rules::new().max_failures(2);
+    let mut history = History::default();
+    assert!(matches!(rules.decide(&result, &mut history), Disposition::Retry(_)));
+    assert_eq!(reason(rules.decide(&result, &mut history)).code(), "max_failures");
+}
+
 #[tokio::test]
 async fn an_overdue_conflict_still_waits_for_the_other_call() {
     let error = conflict().await;

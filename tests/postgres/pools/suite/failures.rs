@@ -65,14 +65,21 @@ async fn a_panic_is_rolled_back() {
 #[tokio::test]
 async fn a_body_that_breaks_its_transaction_and_returns_ok_fails_the_call() {
     let Some(shop) = Shop::start(&[]) else { return };
-    shop.sql("CREATE TABLE seats (number int UNIQUE DEFERRABLE INITIALLY DEFERRED)");
+    shop.sql(
+        "CREATE TABLE seats (number int UNIQUE); CREATE TABLE tickets (seat int REFERENCES seats (number) INITIALLY DEFERRED);
+        CREATE FUNCTION conflict() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE serialization_failure; END';
+        CREATE CONSTRAINT TRIGGER conflict AFTER INSERT ON seats INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION conflict()",
+    );
     let pool = shop.pool(1);
-    for (statement, sqlstate) in [
-        ("SELECT 1 / 0", Some("25P02")),
-        ("COMMIT", None),
-        ("ROLLBACK", None),
-        ("ROLLBACK; BEGIN; INSERT INTO payments VALUES ('later')", None),
-        ("INSERT INTO seats VALUES (1), (1)", Some("23505")),
+    let rolled_back = "pay: the transaction could not commit, and was rolled back";
+    for (statement, sqlstate, kind, message) in [
+        ("SELECT 1 / 0", Some("25P02"), UNAVAILABLE, "ignored a failed statement"),
+        ("INSERT INTO seats VALUES (1), (1)", Some("25P02"), UNAVAILABLE, "ON CONFLICT"),
+        ("COMMIT", None, UNAVAILABLE, rolled_back),
+        ("ROLLBACK", None, UNAVAILABLE, rolled_back),
+        ("ROLLBACK; BEGIN; INSERT INTO payments VALUES ('later')", None, UNAVAILABLE, rolled_back),
+        ("INSERT INTO seats VALUES (1)", Some("40001"), UNAVAILABLE, rolled_back),
+        ("INSERT INTO tickets VALUES (1)", Some("23503"), ErrorKind::Constraint, "deferred constraint"),
     ] {
         for call in calls() {
             let careless = call.run_on(&pool, async |db, _| {
@@ -81,10 +88,13 @@ async fn a_body_that_breaks_its_transaction_and_returns_ok_fails_the_call() {
                 Ok(())
             });
             let error = idem_error(careless.await);
-            assert_eq!((error.kind(), error.follows_body(), error.may_have_run()), (UNAVAILABLE, true, false));
-            assert_eq!(error.to_string(), "pay: the transaction could not commit, and was rolled back");
+            assert_eq!((error.kind(), error.follows_body(), error.may_have_run()), (kind, true, false), "{statement}");
+            let expected = if kind == UNAVAILABLE { (503, true, true) } else { (500, false, false) };
+            assert_eq!((error.status(), error.is_retryable(), error.retry_after().is_some()), expected);
+            assert!(error.to_string().contains(message), "{error}");
             if sqlstate.is_some() {
                 assert_eq!(PostgresError::find(&error).and_then(PostgresError::sqlstate), sqlstate);
+                assert_eq!(format!("{error:?}").contains("Unavailable"), message == rolled_back, "{error:?}");
             }
             shop.assert_rolled_back(&pool, statement).await;
         }
