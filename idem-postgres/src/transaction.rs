@@ -26,8 +26,8 @@ macro_rules! is_schema_current {
     };
 }
 
-/// Builds a statement that claims `$identity`. It returns whether each `$condition` holds, the OID of the table, whether
-/// the lock was acquired, and the row.
+/// Builds a statement that claims `$identity`. It returns whether each `$condition` holds, the OID of the table,
+/// whether the lock was acquired, and the row.
 macro_rules! claim {
     ($identity:literal; $($condition:expr),*) => {
         concat!(

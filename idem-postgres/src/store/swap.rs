@@ -93,7 +93,8 @@ impl Swapper {
             Some(UpdateHint::Claim { locked }) => (Expected::assumed(None), lowest, Some(locked)),
             Some(UpdateHint::Renew(record)) => (Expected::assumed(Some(record)), Priority::Renewal, None),
             Some(UpdateHint::Complete(record)) => (Expected::assumed(Some(record)), Priority::Normal, None),
-            // The engine retries each withdrawal by itself until the repair, so they share the pause of the connections.
+            // The engine retries each withdrawal by itself until the repair, so they share the pause of the
+            // connections.
             Some(UpdateHint::Release) if connections.is_read_only() => {
                 return Err(PostgresError::read_only().uncommitted());
             }

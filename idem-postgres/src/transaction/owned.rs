@@ -77,9 +77,9 @@ impl<S: Session> Owned<S> {
     }
 
     async fn commit(&mut self, depth: u32) -> Result<(), StoreError> {
-        // `CLOSE` fails in a transaction that is aborted or has ended, where `COMMIT` would report success. The driver's
-        // own commit would only release a savepoint that the body has left open, so `AND CHAIN` begins an empty
-        // transaction for that commit to end.
+        // `CLOSE` fails in a transaction that is aborted or has ended, where `COMMIT` would report success. The
+        // driver's own commit would only release a savepoint that the body has left open, so `AND CHAIN` begins an
+        // empty transaction for that commit to end.
         let chain = if S::COUNTS_TRANSACTIONS { " AND CHAIN" } else { "" };
         let open = self.open();
         open.may_outlive_connection = true;

@@ -13,7 +13,8 @@ pub trait Session: Send + Sized + 'static {
     type Connection: Adapter<Self::Via>;
 
     /// Whether the driver counts its transactions and savepoints. If so, a transaction must end through
-    /// [`commit`](Self::commit) or [`roll_back`](Self::roll_back). Those end only a savepoint if the body has leaked one.
+    /// [`commit`](Self::commit) or [`roll_back`](Self::roll_back). Those end only a savepoint if the body has leaked
+    /// one.
     const COUNTS_TRANSACTIONS: bool;
 
     /// Returns a number that all clones of `pool` share, and that no other live pool has.

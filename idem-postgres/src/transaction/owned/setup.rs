@@ -1,8 +1,8 @@
 //! Keeps the server from collecting the sessions of connections that idem has closed.
 //!
 //! A transaction enables `client_connection_check_interval`, with which the server ends a statement whose client has
-//! gone. It also takes its [tag](crate::abandoned), for the statements that this check cannot end. An ordinary call does
-//! both in its claim, to save a round trip.
+//! gone. It also takes its [tag](crate::abandoned), for the statements that this check cannot end. An ordinary call
+//! does both in its claim, to save a round trip.
 
 use std::sync::atomic::Ordering::Relaxed;
 
