@@ -20,6 +20,8 @@ const LIMIT: Duration = Duration::from_secs(30);
 pub(crate) struct Setup {
     pub(crate) redis_url: String,
     pub(crate) prefix: String,
+    /// Whether the server is the user's own. It needs no AOF, because the demo never restarts it.
+    pub(crate) is_shared: bool,
     pub(crate) ledger: PathBuf,
     pub(crate) lease: Duration,
 }
@@ -42,6 +44,7 @@ impl Worker {
             .args(["--prefix", &setup.prefix, "--lease-ms", &setup.lease.as_millis().to_string()])
             .arg("--ledger")
             .arg(&setup.ledger)
+            .args(setup.is_shared.then_some("--allow-data-loss"))
             .env(URL_VARIABLE, &setup.redis_url);
         Self::run(&mut command)
     }

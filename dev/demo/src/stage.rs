@@ -60,7 +60,13 @@ impl Stage {
 
     /// Returns the settings for starting workers in this environment.
     pub(crate) fn setup(&self, lease: Duration) -> Setup {
-        Setup { redis_url: self.url(), prefix: self.prefix.clone(), ledger: self.ledger_path(), lease }
+        Setup {
+            redis_url: self.url(),
+            prefix: self.prefix.clone(),
+            is_shared: self.is_shared(),
+            ledger: self.ledger_path(),
+            lease,
+        }
     }
 
     /// All charges so far.

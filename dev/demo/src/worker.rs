@@ -29,6 +29,9 @@ pub(crate) struct Args {
     /// The prefix of all Redis keys
     #[arg(long)]
     prefix: String,
+    /// Accept a server without an AOF
+    #[arg(long)]
+    allow_data_loss: bool,
     /// The file that charges are written to
     #[arg(long)]
     ledger: PathBuf,
@@ -70,7 +73,9 @@ pub(crate) async fn run(args: &Args) -> Result<(), Error> {
 fn engine(args: &Args) -> Result<Engine, Error> {
     let url = env::var(URL_VARIABLE).map_err(Error::setup)?;
     let pool = Config::from_url(url).create_pool(Some(Runtime::Tokio1)).map_err(Error::setup)?;
-    let store = RedisStore::builder(pool).prefix(&args.prefix).build().map_err(Error::setup)?;
+    let builder = RedisStore::builder(pool).prefix(&args.prefix);
+    let builder = if args.allow_data_loss { builder.allow_data_loss() } else { builder };
+    let store = builder.build().map_err(Error::setup)?;
     let policy = Policy::new().lease(Duration::from_millis(args.lease_ms)).retention(RETENTION);
     Engine::builder(store).policy(policy).build().map_err(Error::setup)
 }

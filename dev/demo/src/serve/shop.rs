@@ -64,7 +64,7 @@ impl Shop {
     /// How to start a worker that shares this store.
     pub(super) fn setup(&self) -> Setup {
         let ledger = self.dir.path().join("ledger.jsonl");
-        Setup { redis_url: self.server.url(), prefix: PREFIX.to_owned(), ledger, lease: LEASE }
+        Setup { redis_url: self.server.url(), prefix: PREFIX.to_owned(), is_shared: false, ledger, lease: LEASE }
     }
 
     /// Makes the store unreachable until the returned guard is dropped.
