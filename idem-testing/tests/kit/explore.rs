@@ -224,7 +224,7 @@ fn rejects_a_run_that_reaches_no_crash_point() {
 
 #[test]
 fn reports_a_call_that_never_succeeds_unless_the_error_is_final() {
-    #[idempotent(key = order, skip(bank))]
+    #[idempotent(name = "pay_out", key = order, skip(bank))]
     async fn pay_out(bank: &Bank, order: u32) -> Result<(), Error> {
         bank.book("payout").await;
         Ok(())

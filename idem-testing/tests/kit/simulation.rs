@@ -83,7 +83,7 @@ fn crashes_a_handler_behind_the_http_layer() {
 
 #[test]
 fn uses_the_configured_policy() {
-    #[idempotent(key = order, skip(bank))]
+    #[idempotent(name = "charge", key = order, skip(bank))]
     async fn charge(bank: &Bank, order: u32) -> Result<(), Error> {
         bank.book("charge").await;
         Ok(())
