@@ -7,6 +7,7 @@
 mod checksum;
 #[cfg(feature = "compression")]
 pub(crate) mod compressed;
+mod depth;
 mod difference;
 mod faithful;
 mod fraction;
@@ -18,8 +19,6 @@ use std::fmt;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-
-use crate::untrusted::MAX_DEPTH;
 
 /// The serialization format of a stored result.
 ///
@@ -37,8 +36,7 @@ use crate::untrusted::MAX_DEPTH;
 /// idem decodes each result before storing it, and does not store:
 ///
 /// - a result that is larger than [`max_result`](crate::Policy::max_result), or that fails to deserialize;
-/// - a result with more than 127 levels of lists, maps and structs, or [more than 512 levels](EncodeError::TooDeep) of
-///   any kind;
+/// - a result that is [nested too deeply](EncodeError::TooDeep);
 /// - `Some(None)` and similar values, which would be replayed as `None`;
 /// - with JSON, a value that contains NaN, infinity, a map with compound keys, or a `u128` inside an internally tagged
 ///   enum;
@@ -285,9 +283,9 @@ pub enum EncodeError {
         /// The largest payload allowed.
         max: usize,
     },
-    /// The value is nested more than 512 levels deep. Each list, map, struct, variant with content, newtype and `Some`
-    /// counts as a level.
-    #[error("the value is nested more than {MAX_DEPTH} levels deep")]
+    /// The value has more than 128 levels of lists, maps, structs and variants, or more than 512 levels if each newtype
+    /// and `Some` counts too. With JSON, a value with exactly 128 levels is [`Unreadable`](Self::Unreadable).
+    #[error("the value is nested too deeply")]
     TooDeep,
     /// The type's `Serialize` failed. Its message is discarded, because it may quote the value.
     #[error("the type's `Serialize` failed")]

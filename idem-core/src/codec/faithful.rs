@@ -10,7 +10,7 @@ use serde::ser::{
 };
 
 use super::EncodeError;
-use crate::untrusted::MAX_DEPTH;
+use super::depth::Depth;
 
 /// The name of a type, field or variant.
 type Name = &'static str;
@@ -72,9 +72,9 @@ impl<F: Format> Sink<F> {
         if finite || F::FLOATS_ARE_BITS { Ok(()) } else { Err(self.reject(EncodeError::NonFiniteFloat)) }
     }
 
-    /// Wraps a member of the value at `depth`.
-    fn watch<'a, T: ?Sized>(&'a self, value: &'a T, depth: usize) -> Watched<'a, T, F> {
-        Watched { value, sink: self, depth: depth + 1 }
+    /// Wraps a value that is nested at `depth`.
+    fn watch<'a, T: ?Sized>(&'a self, value: &'a T, depth: Depth) -> Watched<'a, T, F> {
+        Watched { value, sink: self, depth }
     }
 
     fn too_large(&self) -> EncodeError {
@@ -164,13 +164,12 @@ impl<F: Format> io::Write for &Sink<F> {
 pub(super) struct Faithful<'s, S, F> {
     inner: S,
     sink: &'s Sink<F>,
-    /// The number of values that enclose this one.
-    depth: usize,
+    depth: Depth,
 }
 
 impl<'s, S, F: Format> Faithful<'s, S, F> {
     pub(super) fn new(inner: S, sink: &'s Sink<F>) -> Self {
-        Self { inner, sink, depth: 0 }
+        Self { inner, sink, depth: Depth::default() }
     }
 }
 
@@ -178,12 +177,12 @@ impl<'s, S, F: Format> Faithful<'s, S, F> {
 struct Watched<'a, T: ?Sized, F> {
     value: &'a T,
     sink: &'a Sink<F>,
-    depth: usize,
+    depth: Depth,
 }
 
 impl<T: Serialize + ?Sized, F: Format> Serialize for Watched<'_, T, F> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        if self.depth > MAX_DEPTH {
+        if self.depth.is_excessive() {
             return Err(self.sink.reject(EncodeError::TooDeep));
         }
         self.value.serialize(Faithful { inner: serializer, sink: self.sink, depth: self.depth })
@@ -237,7 +236,7 @@ impl<'s, S: Serializer, F: Format> Serializer for Faithful<'s, S, F> {
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<S::Ok, S::Error> {
         let sink = self.sink;
         let start = sink.len();
-        let written = self.inner.serialize_some(&sink.watch(value, self.depth))?;
+        let written = self.inner.serialize_some(&sink.watch(value, self.depth.in_wrapper()))?;
         // A `Some` whose content was written as null would be replayed as `None`. Only the content's `Serialize` knows
         // what it writes, so check the bytes afterward.
         if sink.wrote_null(start) {
@@ -272,7 +271,7 @@ impl<'s, S: Serializer, F: Format> Serializer for Faithful<'s, S, F> {
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(self, name: Name, value: &T) -> Result<S::Ok, S::Error> {
-        let value = self.sink.watch(value, self.depth);
+        let value = self.sink.watch(value, self.depth.in_wrapper());
         self.inner.serialize_newtype_struct(name, &value)
     }
 
@@ -283,7 +282,7 @@ impl<'s, S: Serializer, F: Format> Serializer for Faithful<'s, S, F> {
         variant: Name,
         value: &T,
     ) -> Result<S::Ok, S::Error> {
-        let value = self.sink.watch(value, self.depth);
+        let value = self.sink.watch(value, self.depth.in_compound());
         self.inner.serialize_newtype_variant(name, index, variant, &value)
     }
 
@@ -327,14 +326,15 @@ fn widened(value: f32) -> f64 {
 pub(super) struct Parts<'s, C, F> {
     inner: C,
     sink: &'s Sink<F>,
-    depth: usize,
+    /// The depth of the elements.
+    depth: Depth,
     opened: Opened,
     count: usize,
 }
 
 impl<'s, C, F: Format> Parts<'s, C, F> {
-    fn opened(inner: C, sink: &'s Sink<F>, depth: usize, kind: Kind, len: usize) -> Self {
-        Self { inner, sink, depth, opened: Opened { kind, len, end: sink.len() }, count: 0 }
+    fn opened(inner: C, sink: &'s Sink<F>, depth: Depth, kind: Kind, len: usize) -> Self {
+        Self { inner, sink, depth: depth.in_compound(), opened: Opened { kind, len, end: sink.len() }, count: 0 }
     }
 }
 

@@ -10,6 +10,7 @@ use rmp_serde::{Deserializer, Serializer};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::depth::MAX_COMPOUNDS;
 use super::faithful::{Faithful, Format, Kind, Sink};
 use super::{DecodeError, DecodeReason, EncodeError};
 use crate::untrusted::RAW_VALUE_KEY;
@@ -65,9 +66,6 @@ fn reason(error: &Error) -> DecodeReason {
     }
 }
 
-/// The maximum nesting depth, which matches that of `serde_json`.
-const DEPTH: usize = 128;
-
 /// Checks that a payload is exactly one value, is not nested too deeply, and declares no length that exceeds its data.
 ///
 /// This runs before decoding, because `rmp_serde` checks none of the three: it trusts declared lengths, follows enums
@@ -91,7 +89,7 @@ fn check(payload: &[u8]) -> Result<(), DecodeReason> {
                 rest = rest.split_at_checked(len).ok_or(DecodeReason::Truncated)?.1;
             }
             Content::Values(len) if len > rest.len() => return Err(DecodeReason::Truncated),
-            Content::Values(_) if enclosing.len() == DEPTH => return Err(DecodeReason::Malformed),
+            Content::Values(_) if enclosing.len() == MAX_COMPOUNDS => return Err(DecodeReason::Malformed),
             Content::Values(len) => enclosing.push(std::mem::replace(&mut remaining, len)),
         }
     }

@@ -3,11 +3,12 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
-use idem_core::{EncodeError, Engine, Error, ErrorKind, Fingerprint, FingerprintBuilder, Outcome};
+use idem_core::{Codec, DecodeReason, EncodeError, Engine, Error, ErrorKind, Fingerprint, FingerprintBuilder, Outcome};
 use serde::ser::{SerializeSeq as _, SerializeStruct as _};
 use serde::{Deserialize, Serialize, Serializer};
+use serde_json::json;
 
-use crate::{NO_LIMIT, codecs, fails_to_encode};
+use crate::{NO_LIMIT, codecs, fails_to_encode, unreadable};
 
 /// A number inside `depth` levels of one kind.
 #[derive(Clone, Copy)]
@@ -41,7 +42,10 @@ fn every_kind_of_level_counts_toward_the_limit() {
     for kind in 0..7 {
         let deepest = Nested { kind, depth: 512 };
         assert!(Fingerprint::of(&deepest).is_ok() && FingerprintBuilder::new().arg(&deepest).finish().is_ok());
-        assert!(codecs().all(|codec| codec.encode(&deepest, NO_LIMIT).is_ok()));
+        // No codec can decode more than 128 levels of the kinds that appear in a payload.
+        let depth = if kind < 2 { 512 } else { 128 };
+        assert!(codecs().all(|codec| codec.encode(&Nested { kind, depth }, NO_LIMIT).is_ok()));
+        fails_to_encode(&Nested { kind, depth: depth + 1 }, &EncodeError::TooDeep);
 
         for depth in [513, 1_000_000] {
             let value = Nested { kind, depth };
@@ -70,6 +74,12 @@ fn the_deepest_json_fits_even_with_wrappers_on_each_level() {
     let node = parse(127).unwrap();
     assert!(Fingerprint::of(&(&node,)).is_ok());
     assert!(codecs().all(|codec| codec.replayed(&node).is_ok()));
+}
+
+#[test]
+fn json_cannot_decode_the_last_level() {
+    let value = (0..128).fold(json!(1), |inner, _| json!([inner]));
+    assert_eq!(unreadable(Codec::Json, &value), DecodeReason::Malformed);
 }
 
 /// Otherwise, arguments that differ only below the limit would have one fingerprint.

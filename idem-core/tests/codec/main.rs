@@ -291,22 +291,11 @@ fn an_undecodable_value_fails_the_round_trip_check() {
         #[serde(rename(serialize = "ID"))]
         id: String,
     }
-    #[derive(Serialize, Deserialize)]
-    struct Nested(Vec<Nested>);
-    #[derive(Serialize, Deserialize)]
-    enum Chain {
-        Next(Box<Chain>),
-        End,
-    }
 
     for codec in codecs() {
         assert_eq!(unreadable(codec, &Lost { _secret: 1 }), DecodeReason::OtherType);
         let id = "4111".to_owned();
         assert_eq!(unreadable(codec, &Renamed { id }), DecodeReason::OtherType);
-        let deep = (0..200).fold(Nested(vec![]), |inner, _| Nested(vec![inner]));
-        assert_eq!(unreadable(codec, &deep), DecodeReason::Malformed);
-        let deep = (0..200).fold(Chain::End, |inner, _| Chain::Next(Box::new(inner)));
-        assert_eq!(unreadable(codec, &deep), DecodeReason::Malformed);
     }
 }
 
