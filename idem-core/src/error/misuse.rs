@@ -15,9 +15,10 @@ pub(crate) enum Misuse {
     )]
     InsideTx,
     #[error(
-        "this call has no scope but runs inside a function that does, so one tenant could get another's result; give \
-         it the same `scope`; if its key is unique among all tenants, or to keep a deployed function's records and \
-         behavior, add `unscoped`"
+        "this call has no scope but runs inside a function that does, so one tenant could get another's result; if \
+         tenants can have the same key, give it the same `scope`; if the key is unique among all tenants, add \
+         `unscoped`, because a scope would let each of them run it; `unscoped` also keeps a deployed function's records \
+         and behavior"
     )]
     InsideScope,
     #[error(
