@@ -311,6 +311,16 @@ impl<R, E> Returns<R, E> {
         (self.judge)(&self.errors, reply, codec, max)
     }
 
+    /// Encodes a value that [`read`](Self::read) has returned as JSON. Like a replay, this ignores the predicates.
+    #[cfg(feature = "testing")]
+    pub(crate) fn encode_replayed(&self, reply: &R) -> Encoded {
+        let keep = self.errors.keep.map(|keep| Keep { which: Predicates::NONE.and(|_| true), ..keep });
+        match (self.judge)(&Errors { keep, ..Errors::new() }, reply, Codec::Json, usize::MAX) {
+            Verdict::Finished(_, encoded) => encoded,
+            Verdict::GivenUp(_) => Err(EncodeError::Serialize),
+        }
+    }
+
     /// Decodes a stored result as the function's return value. A stored error fails to decode unless the operation uses
     /// `keep`.
     pub(crate) fn read(&self, ending: Ending, codec: Codec, payload: &[u8]) -> Result<R, DecodeError> {

@@ -1,9 +1,10 @@
-//! The error that a simulation returns.
+//! The error that a simulation or a check returns.
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// A failed [`Simulation`](crate::Simulation). The message names the crash point or the delivery schedule.
+/// A failure of a [`Simulation`](crate::Simulation) or of [`check_records`](crate::check_records). The message names
+/// the crash point, the delivery schedule or the record.
 ///
 /// Return it from the test, or use `?` inside `proptest!`.
 pub struct Failure(pub(crate) String);

@@ -10,6 +10,8 @@ use super::Engine;
 use super::confirm::Required;
 use super::fallback::{self, Fallback, Source};
 use crate::codec::Codec;
+#[cfg(feature = "testing")]
+use crate::observer::Observer;
 use crate::policy::{ConfigError, Policy};
 use crate::store::client::Client;
 use crate::store::{AnyStore, Store};
@@ -34,6 +36,8 @@ pub(crate) struct Settings {
     pub(crate) codec: Codec,
     pub(crate) migrate: Option<Arc<Migrate>>,
     pub(crate) has_readable_keys: bool,
+    #[cfg(feature = "testing")]
+    pub(crate) observer: Option<Arc<Observer>>,
 }
 
 pub(crate) type Migrate = dyn Fn(&str, Codec, &[u8]) -> Option<Vec<u8>> + Send + Sync;
@@ -46,6 +50,8 @@ impl EngineBuilder {
                 codec: Codec::default(),
                 migrate: None,
                 has_readable_keys: false,
+                #[cfg(feature = "testing")]
+                observer: None,
             },
             store: Box::new(store),
             store_timeout: None,
@@ -141,6 +147,15 @@ impl EngineBuilder {
     pub fn readable_keys(mut self) -> Self {
         self.settings.has_readable_keys = true;
         self
+    }
+
+    /// Reports the engine's calls to `observer`. Returns `None` if the codec is not JSON. Not public API.
+    #[cfg(feature = "testing")]
+    #[doc(hidden)]
+    #[must_use]
+    pub fn observed_by(mut self, observer: Arc<Observer>) -> Option<Self> {
+        self.settings.observer = Some(observer);
+        (self.settings.codec == Codec::Json).then_some(self)
     }
 
     /// Builds the engine.

@@ -109,20 +109,24 @@ pub fn test_engine() {
 
 /// Makes an engine the default for all tasks of one runtime, until this guard is dropped. The testing kit uses it.
 #[derive(Debug)]
-pub struct RuntimeEngine(Id);
+pub struct RuntimeEngine {
+    runtime: Id,
+    engine: u64,
+}
 
 impl RuntimeEngine {
-    /// Registers `engine` for a runtime that has none yet.
+    /// Registers `engine` for `runtime`. It overrides any engine that the runtime already has.
     #[must_use]
     pub fn new(runtime: &Handle, engine: Engine) -> Self {
+        let guard = Self { runtime: runtime.id(), engine: engine.id() };
         test_engines().push((runtime.id(), engine));
-        Self(runtime.id())
+        guard
     }
 }
 
 impl Drop for RuntimeEngine {
     fn drop(&mut self) {
-        test_engines().retain(|(runtime, _)| *runtime != self.0);
+        test_engines().retain(|(runtime, engine)| (*runtime, engine.id()) != (self.runtime, self.engine));
     }
 }
 
@@ -133,7 +137,7 @@ fn test_engines() -> MutexGuard<'static, Vec<(Id, Engine)>> {
 fn current_test_engine() -> Option<Engine> {
     let engines = TEST_ENGINES.get()?.lock().unwrap_or_else(PoisonError::into_inner);
     let runtime = Handle::try_current().ok()?.id();
-    engines.iter().find(|(id, _)| *id == runtime).map(|(_, engine)| engine.clone())
+    engines.iter().rfind(|(id, _)| *id == runtime).map(|(_, engine)| engine.clone())
 }
 
 /// The error returned by [`install`] if an engine is already installed.

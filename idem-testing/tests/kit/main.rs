@@ -10,6 +10,7 @@ mod limits;
 mod mocks;
 mod payments;
 mod proxy;
+mod records;
 mod recover_after;
 mod simulation;
 mod store;
