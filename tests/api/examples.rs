@@ -243,6 +243,29 @@ fn the_postgres_example_books_one_payment_for_four_deliveries() {
     assert_eq!(printed_with("postgres_tx", "DATABASE_URL", Some(server.url())).lines().collect::<Vec<_>>(), expected);
 }
 
+#[cfg(feature = "postgres")]
+#[test]
+fn the_payment_examples_job_finishes_an_abandoned_order() {
+    let _alone = STAGE.lock().unwrap_or_else(PoisonError::into_inner);
+    let Some(server) = test_support::Postgres::start_or_skip(&[]) else { return };
+    let expected = [
+        "order-1 with expired: Your card was declined. Please use another one.",
+        "  the provider charges 4200 cents for order-1",
+        "  ann@example.org gets the receipt for order-1",
+        "order-1 with visa: receipt for order-1",
+        "order-1 with visa: receipt for order-1",
+        "The mail server is down, and the next buyer never retries.",
+        "  the provider charges 1500 cents for order-2",
+        "order-2 with visa: We could not confirm your payment yet. Please don't order again.",
+        "The job finishes that payment, without the usual minute's delay.",
+        "  bob@example.org gets the receipt for order-2",
+        "The seller has 5700 cents.",
+    ];
+    for _ in 0..2 {
+        assert_eq!(printed_with("payment", "DATABASE_URL", Some(server.url())).lines().collect::<Vec<_>>(), expected);
+    }
+}
+
 #[cfg(feature = "axum")]
 const CHECKOUT: [&str; 29] = [
     "A challenge, another card, and then the challenge is approved",

@@ -1,15 +1,14 @@
-//! Runs the README's payment through the failures that would otherwise cause a double charge.
+//! Runs a charge with `at_most_once` through the failures that would otherwise repeat it.
 #![cfg(feature = "macros")]
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
+use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use idem::{Attempt, Engine, Error, ErrorKind, OnCrash, OnOutage, Policy, idempotent};
 use serde::{Deserialize, Serialize};
-use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -77,85 +76,6 @@ impl Payments {
     async fn limited(&self, limit: u32, found: Result<Option<u32>, PayError>) -> Result<u32, PayError> {
         self.provider("times out").await
     }
-}
-
-/// The README's two functions, with a mailer whose first error is one that the charge rejects.
-#[derive(Clone, Default)]
-struct Billing {
-    payments: Payments,
-    is_paid: Arc<AtomicBool>,
-    is_mailer_down: Arc<AtomicBool>,
-    mails: Arc<AtomicU32>,
-}
-
-impl Billing {
-    #[idempotent(name = "payments.pay", key = (order, cents), skip(card), retention = "30d", detach)]
-    async fn pay(&self, order: &str, card: &str, cents: u64) -> Result<String, PayError> {
-        let receipt = self.charge(order, card, cents).await?;
-        self.mark_paid(order).await?;
-        self.send_receipt(&receipt).await?;
-        Ok(receipt)
-    }
-
-    #[idempotent(name = "payments.charge", key = order, skip(card), retention = "30d", at_most_once, detach,
-        reject = |error| matches!(error, PayError::Declined))]
-    async fn charge(&self, order: &str, card: &str, cents: u64) -> Result<String, PayError> {
-        Ok(format!("{}: {cents}", self.payments.provider(card).await?))
-    }
-
-    async fn mark_paid(&self, _order: &str) -> Result<(), PayError> {
-        yield_now().await;
-        self.is_paid.store(true, SeqCst);
-        Ok(())
-    }
-
-    async fn send_receipt(&self, _receipt: &str) -> Result<(), PayError> {
-        yield_now().await;
-        if self.is_mailer_down.swap(false, SeqCst) {
-            return Err(PayError::Declined);
-        }
-        self.mails.fetch_add(1, SeqCst);
-        Ok(())
-    }
-
-    fn charges_and_mails(&self) -> (u32, u32) {
-        (self.payments.charges(), self.mails.load(SeqCst))
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_steps_after_a_charge_survive_a_disconnect() {
-    idem::test_engine!();
-    let billing = Billing::default();
-    timeout(SECOND, billing.pay("a", "visa", 42)).await.unwrap_err();
-    sleep(2 * SECOND).await;
-    assert!(billing.is_paid.load(SeqCst));
-    assert_eq!(billing.charges_and_mails(), (1, 1));
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_failed_step_after_a_charge_is_retried_without_a_second_charge() {
-    idem::test_engine!();
-    let billing = Billing::default();
-    assert_eq!(billing.pay("a", "expired", 42).await, Err(PayError::Declined));
-    billing.is_mailer_down.store(true, SeqCst);
-    assert_eq!(billing.pay("a", "visa", 42).await, Err(PayError::Declined));
-    assert_eq!(billing.charges_and_mails(), (1, 0));
-    for _ in 0..2 {
-        assert_eq!(billing.pay("a", "mastercard", 42).await.as_deref(), Ok("1: 42"));
-        sleep(10 * 86_400 * SECOND).await;
-    }
-    assert_eq!(billing.charges_and_mails(), (1, 1));
-}
-
-#[tokio::test(start_paused = true)]
-async fn another_amount_is_accepted_after_a_decline_and_is_a_mismatch_after_a_charge() {
-    idem::test_engine!();
-    let billing = Billing::default();
-    assert_eq!(billing.pay("a", "expired", 7).await, Err(PayError::Declined));
-    assert_eq!(billing.pay("a", "visa", 42).await.as_deref(), Ok("1: 42"));
-    assert_eq!(kind(billing.pay("a", "visa", 9900).await), ErrorKind::Mismatch);
-    assert_eq!(billing.charges_and_mails(), (1, 1));
 }
 
 #[tokio::test(start_paused = true)]

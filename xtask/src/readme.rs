@@ -1,7 +1,9 @@
-//! Builds README's code as a user's project, and runs it against a real Redis.
+//! Builds README's first program as a user's project, and runs it against a real Redis.
 //!
-//! The first `toml` block has the dependencies, and the third `rust` block is the payment. The tutorial has its metrics
+//! The first `toml` block has the dependencies, and the first `rust` block is the program. The tutorial has its metrics
 //! set-up, and the guide its test.
+
+pub(crate) mod payment;
 
 use std::path::Path;
 use std::process::Command;
@@ -15,6 +17,9 @@ use crate::setup;
 
 const PACKAGE: &str = "[package]\nname = \"readme\"\nedition = \"2024\"\n\n[dependencies]\n";
 const EXPORTER: &str = r#"metrics-exporter-prometheus = { version = "0.19", default-features = false }"#;
+
+const IN_MEMORY: &str = "idem::Engine::in_memory()";
+const ON_REDIS: &str = r#"idem::Engine::new(idem::RedisStore::from_url(&std::env::var("REDIS_URL")?)?)"#;
 
 /// The subscriber exercises the tracing code, which is otherwise disabled.
 const SUBSCRIBER: &str = "tracing-subscriber = \"0.3\"";
@@ -47,15 +52,16 @@ impl Readme {
         let manifest = blocks(&page, "toml").next().unwrap_or_default();
         let lines = manifest.lines().filter(|line| line.contains(" = ")).chain([SUBSCRIBER, EXPORTER]);
         let (idem, others): (Vec<_>, Vec<_>) = lines.partition(|line| line.starts_with("idem-rs "));
-        let (&[_], &[_, _, program]) = (&idem[..], &blocks(&page, "rust").collect::<Vec<_>>()[..]) else {
-            return Err(io::Error::other("expected a dependency on idem-rs, a first example, a handler and a payment"));
+        let program = blocks(&page, "rust").next().filter(|program| program.contains(IN_MEMORY));
+        let (&[_], Some(program)) = (&idem[..], program) else {
+            return Err(io::Error::other("expected a dependency on idem-rs, and a program on the in-memory engine"));
         };
         Ok(Self {
             idem: format!("idem-rs = {{ {source} }}"),
             dependencies: others.into_iter().map(str::to_owned).collect(),
-            program: program.replacen("fn main(", "fn readme_main(", 1),
+            program: program.replacen("fn main(", "fn readme_main(", 1).replace(IN_MEMORY, ON_REDIS),
             metrics: recorder_setup()?,
-            test: snippet("docs/testing.md", "#[cfg(test)]")?,
+            test: format!("#[cfg(test)]\nmod tests {{\n{}}}\n", snippet("docs/testing.md", "idem::test_engine!();")?),
         })
     }
 }
@@ -101,8 +107,8 @@ pub(crate) fn write_project(package: &Path, source: &str) -> io::Result<()> {
 pub(crate) fn run_program(run: &mut Command) -> Result<Outcome, Error> {
     let server = RedisServer::builder().program(setup::redis_server()?).start().map_err(failed)?;
     let outcome = check(run.env("REDIS_URL", server.url()))?;
-    if outcome == Outcome::Passed && server.command(&["DBSIZE"]).map_err(failed)?.int() != Some(2) {
-        return Err(failed("it did not store exactly the results of `pay` and `charge` in Redis"));
+    if outcome == Outcome::Passed && server.command(&["DBSIZE"]).map_err(failed)?.int() != Some(1) {
+        return Err(failed("it did not store exactly one result in Redis"));
     }
     Ok(outcome)
 }

@@ -76,5 +76,9 @@ pub(crate) fn workflow() -> Result<Outcome, Error> {
 pub(crate) fn install() -> Result<Outcome, Error> {
     let project = tempfile::tempdir().map_err(|source| Error::Run { program: "README's program".into(), source })?;
     let source = format!("git = {:?}", format!("file://{}", workspace_root().display()));
-    readme::check_with_newest(project.path(), &source)
+    match readme::check_with_newest(project.path(), &source)? {
+        // In the same directory, the two programs share the builds of their dependencies.
+        Outcome::Passed => readme::payment::check(project.path(), &source),
+        failed => Ok(failed),
+    }
 }

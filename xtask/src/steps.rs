@@ -16,7 +16,8 @@ pub(crate) enum Step {
     Test,
     /// The tests and doctests of the whole workspace with all features, except for those that have their own step
     Workspace,
-    /// The manual's payments, through every sequence of four failures of their provider
+    /// The manual's payments, through every sequence of four failures of their provider, and README's payment with
+    /// killed workers
     Payments,
     /// The default seeds of the engine's simulation, and its scoreboard
     Workloads,
@@ -60,7 +61,8 @@ pub(crate) enum Step {
     NextSolver,
     /// actionlint on the GitHub workflows
     Workflow,
-    /// README's program, metrics and test, with the newest dependencies and a git dependency on the current commit
+    /// README's program, metrics and test, and the payment example, with the newest dependencies and a git dependency on
+    /// the current commit
     Install,
     /// The SQLite features resolve beside other drivers, and run on the oldest and the newest rusqlite
     Sqlite,
@@ -197,7 +199,7 @@ impl Step {
                         .concat();
                 suite::full(filter, &other_steps)
             }
-            Self::Payments => check_some(&mut tests(&["--test", "api", "--", PAYMENTS])?),
+            Self::Payments => payments(),
             Self::Workloads => check_some(&mut tests(&["--test", "engine", "--", WORKLOADS])?),
             Self::Simulation => simulation(),
             Self::Fmt => check(&mut cargo(&["fmt", "--all", "--check"]))?
@@ -273,6 +275,14 @@ fn native_tls() -> Result<Outcome, Error> {
     let mut test = cargo(&["test", "--package", "idem-rs", "--features", "cache,conformance,tls-native-tls"]);
     test.env("IDEM_REDIS_SERVER", setup::redis_server()?);
     check_some(test.args(["--test", "store", "--", "native_tls::"]))
+}
+
+fn payments() -> Result<Outcome, Error> {
+    let sequences = check_some(&mut tests(&["--test", "api", "--", PAYMENTS])?)?;
+    if sequences != Outcome::Passed {
+        return Ok(sequences);
+    }
+    check_some(&mut tests(&["--test", "payment", "--", "--ignored"])?)
 }
 
 fn simulation() -> Result<Outcome, Error> {

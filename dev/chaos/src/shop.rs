@@ -1,4 +1,5 @@
-//! A worker's payments: README's charge, and the refund of `docs/payments.md`. Keep their attributes as in the manual.
+//! A worker's payments: the `charge` of `examples/payment`, and the refund of `docs/payments.md`. Keep their attributes
+//! as they are there. The charge has no enclosing `pay` here, so it has that function's `detach`.
 
 mod settling;
 
@@ -59,7 +60,7 @@ impl Handler {
     #[idempotent(
         name = "payments.charge",
         key = order,
-        skip(card),
+        fingerprint = (cents,),
         retention = "30d",
         at_most_once,
         reject = |error| matches!(error, PayError::Refused | PayError::Unreachable),
@@ -74,7 +75,7 @@ impl Handler {
     #[idempotent(
         name = "payments.charge",
         key = order,
-        skip(card),
+        fingerprint = (cents,),
         retention = "30d",
         reject = |error| matches!(error, PayError::Refused | PayError::Unreachable),
         detach,

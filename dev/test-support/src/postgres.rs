@@ -45,20 +45,27 @@ pub struct Postgres {
     _process: Process,
     port: u16,
     dir: TempDir,
+    program: PathBuf,
 }
 
 impl Postgres {
     /// Starts a server with these settings, such as `max_connections=60`, and waits until it is ready.
     pub fn start(settings: &[&str]) -> Result<Self, Error> {
-        Self::run(Self::init()?, settings, None)
+        Self::start_program(&find().ok_or(Error::Missing(PROGRAM))?, settings)
+    }
+
+    /// Like [`start`](Self::start), but runs `program` instead of the `postgres` that [`find`] returns.
+    pub fn start_program(program: &Path, settings: &[&str]) -> Result<Self, Error> {
+        Self::run(program, Self::init(program)?, settings, None)
     }
 
     /// Starts a server on which [`fail_next_flush`](Self::fail_next_flush) works. Requires Linux and `cc`.
     pub fn start_on_failing_disk() -> Result<Self, Error> {
-        let dir = Self::init()?;
+        let program = find().ok_or(Error::Missing(PROGRAM))?;
+        let dir = Self::init(&program)?;
         let library = crate::disk::compile(include_str!("failing_disk.c"), dir.path())?;
         // The delay leaves the flushes to the sessions that commit.
-        Self::run(dir, &["fsync=on", "wal_writer_delay=10s"], Some(&library))
+        Self::run(&program, dir, &["fsync=on", "wal_writer_delay=10s"], Some(&library))
     }
 
     /// Makes the next flush of the write-ahead log report an error, although its data is written.
@@ -67,26 +74,25 @@ impl Postgres {
     }
 
     /// Creates a directory that has a new data directory in it.
-    fn init() -> Result<TempDir, Error> {
-        let program = find().ok_or(Error::Missing(PROGRAM))?;
+    fn init(program: &Path) -> Result<TempDir, Error> {
         let dir = private_dir()?;
-        let initdb = || fill(dir.path(), "initdb", &["-A", "trust", "-E", "UTF8", "--locale=C"]);
-        template::copy_or_create(&program, &dir.path().join("data"), initdb)?;
+        let initdb = || fill(dir.path(), &sibling(program, "initdb"), &["-A", "trust", "-E", "UTF8", "--locale=C"]);
+        template::copy_or_create(program, &dir.path().join("data"), initdb)?;
         Ok(dir)
     }
 
     /// Starts a streaming replica of this server. `SELECT pg_promote()` promotes it.
     pub fn replica(&self) -> Result<Self, Error> {
         let dir = private_dir()?;
-        fill(dir.path(), "pg_basebackup", &["-d", &self.url(), "--write-recovery-conf", "--checkpoint=fast"])?;
-        Self::run(dir, &[], None)
+        let tool = sibling(&self.program, "pg_basebackup");
+        fill(dir.path(), &tool, &["-d", &self.url(), "--write-recovery-conf", "--checkpoint=fast"])?;
+        Self::run(&self.program, dir, &[], None)
     }
 
     /// Starts a server on the data directory in `dir`.
-    fn run(dir: TempDir, settings: &[&str], preload: Option<&Path>) -> Result<Self, Error> {
-        let program = find().ok_or(Error::Missing(PROGRAM))?;
+    fn run(program: &Path, dir: TempDir, settings: &[&str], preload: Option<&Path>) -> Result<Self, Error> {
         let command = |port: u16| {
-            let mut command = as_user(&program, dir.path())?;
+            let mut command = as_user(program, dir.path())?;
             let port = port.to_string();
             command.args(["-D", "data", "-h", "127.0.0.1", "-p", &port, "-c", "fsync=off", "-k"]).arg(dir.path());
             command.args(settings.iter().flat_map(|setting| ["-c", setting]));
@@ -98,7 +104,7 @@ impl Postgres {
         let is_ready = |_| fs::read_to_string(&state).is_ok_and(|text| text.trim_end().ends_with("\nready"));
         // Unlike SIGKILL, SIGQUIT lets the server release its shared memory.
         let (process, port) = Process::start(dir.path(), LOG, Signal::QUIT, command, is_ready)?;
-        Ok(Self { _process: process, port, dir })
+        Ok(Self { _process: process, port, dir, program: program.to_owned() })
     }
 
     /// Like [`start`](Self::start), but returns `None` if Postgres is not installed, and the caller skips its test.
@@ -139,7 +145,7 @@ impl Postgres {
 }
 
 fn psql(url: &str, sql: &str) -> Result<String, Error> {
-    let psql = sibling("psql")?;
+    let psql = sibling(&find().ok_or(Error::Missing(PROGRAM))?, "psql");
     let output = Command::new(psql).args(["-XAtq", "-d", url, "-c", sql]).output()?;
     if !output.status.success() {
         return Err(Error::Exited { status: output.status, log: String::from_utf8_lossy(&output.stderr).into() });
@@ -148,8 +154,8 @@ fn psql(url: &str, sql: &str) -> Result<String, Error> {
 }
 
 /// Creates the data directory in `dir` with `tool`.
-fn fill(dir: &Path, tool: &str, arguments: &[&str]) -> Result<(), Error> {
-    let mut tool = as_user(&sibling(tool)?, dir)?;
+fn fill(dir: &Path, tool: &Path, arguments: &[&str]) -> Result<(), Error> {
+    let mut tool = as_user(tool, dir)?;
     let status = tool.args(["-D", "data", "-U", "postgres", "--no-sync"]).args(arguments).status()?;
     if !status.success() {
         return Err(Error::Exited { status, log: fs::read_to_string(dir.join(LOG))? });
@@ -158,9 +164,8 @@ fn fill(dir: &Path, tool: &str, arguments: &[&str]) -> Result<(), Error> {
 }
 
 /// Returns the path of a tool from the server's installation. The `postgres` on `PATH` may be a symbolic link.
-fn sibling(tool: &str) -> Result<PathBuf, Error> {
-    let program = find().ok_or(Error::Missing(PROGRAM))?;
-    Ok(program.canonicalize().unwrap_or(program).with_file_name(tool))
+fn sibling(program: &Path, tool: &str) -> PathBuf {
+    program.canonicalize().as_deref().unwrap_or(program).with_file_name(tool)
 }
 
 /// Creates a directory that [`as_user`] commands can write to.

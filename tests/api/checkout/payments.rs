@@ -1,4 +1,5 @@
-//! README's payment, its variants and some mistakes. `documents.rs` checks that the manual has the same options.
+//! A charge in a single request, its variants and some mistakes. `documents.rs` checks that the manual's route and
+//! consumer have the same options.
 
 use std::sync::Arc;
 use std::time::Duration;

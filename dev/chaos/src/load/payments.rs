@@ -77,7 +77,7 @@ fn is_final(key: u32, reply: &Reply) -> bool {
     match reply {
         // With `max-attempts`, refusals can use up a key, which leaves nothing in doubt.
         Reply::Paid { .. } | Reply::Exhausted => true,
-        // README's charge has no job, so it waits for an operator.
+        // The charge has no `recover`, so it waits for an operator.
         Reply::Blocked => Operation::of(key) == Some(Operation::Charge),
         _ => false,
     }

@@ -1,4 +1,4 @@
-//! README's payment against an HTTP mock.
+//! A charge with `at_most_once` against an HTTP mock, as in `docs/testing.md`.
 
 use std::time::Duration;
 

@@ -218,7 +218,7 @@ fn process(stage: Stage, period: Range<Duration>) -> Process {
     Process { stage, period, exit: Exit::Shutdown { limit: AMPLE_LIMIT, cancels: false }, pauses: Vec::new() }
 }
 
-/// README's payment.
+/// A card payment in a single request, which must not repeat and outlives its caller.
 pub(in super::super) fn charge() -> Operation {
     Operation {
         name: "charge",

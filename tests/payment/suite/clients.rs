@@ -1,0 +1,63 @@
+//! The clients of the mock, which replace the example's stubs.
+
+use std::path::PathBuf;
+
+use crate::socket;
+
+pub(crate) use self::Client as Mailer;
+pub(crate) use self::Client as Provider;
+
+#[derive(Clone)]
+pub(crate) struct Client {
+    pub(crate) socket: PathBuf,
+    /// Tells the mock which process is calling.
+    pub(crate) worker: usize,
+}
+
+/// An error of the provider, which each variant converts to its own `PayError`.
+pub(crate) enum Failure {
+    Declined,
+    Unreachable,
+    Other,
+}
+
+pub(crate) enum MailError {
+    InvalidAddress,
+    Unavailable,
+}
+
+impl Client {
+    pub(crate) async fn charge<E: From<Failure>>(&self, reference: &str, card: &str, cents: i64) -> Result<String, E> {
+        if card == "offline" {
+            return Err(Failure::Unreachable.into());
+        }
+        let reply = self.call(&format!("charge {reference} {card} {cents}")).await;
+        match reply.as_str() {
+            "declined" => Err(Failure::Declined.into()),
+            "failed" => Err(Failure::Other.into()),
+            _ => Ok(reply),
+        }
+    }
+
+    pub(crate) async fn find(&self, reference: &str) -> Result<Option<String>, Failure> {
+        let reply = self.call(&format!("find {reference}")).await;
+        match reply.as_str() {
+            "failed" => Err(Failure::Unreachable),
+            "none" => Ok(None),
+            _ => Ok(Some(reply)),
+        }
+    }
+
+    pub(crate) async fn send(&self, address: &str, receipt: &str) -> Result<(), MailError> {
+        match self.call(&format!("mail {address} {receipt}")).await.as_str() {
+            "invalid" => Err(MailError::InvalidAddress),
+            "failed" => Err(MailError::Unavailable),
+            _ => Ok(()),
+        }
+    }
+
+    async fn call(&self, request: &str) -> String {
+        let reply = socket::call(&self.socket, &format!("{} {request}", self.worker)).await;
+        reply.expect("the mock is listening").expect("the mock outlives its clients")
+    }
+}

@@ -1,0 +1,110 @@
+//! The job that finishes abandoned payments.
+
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Instant;
+
+use crate::shop::{Shop, eventually, only_charged, paid, untouched};
+
+/// Leaves `order` charged, but neither credited nor marked as paid.
+async fn abandon(shop: &Shop, order: &str) {
+    shop.run("ALTER TABLE credits ADD CONSTRAINT closed CHECK (false) NOT VALID").await;
+    shop.pay(order, "visa").await.unwrap_err();
+    shop.run("ALTER TABLE credits DROP CONSTRAINT closed").await;
+    assert_eq!(shop.books(order).await, only_charged());
+}
+
+#[tokio::test]
+async fn a_payment_is_finished_once_its_row_is_a_minute_old() {
+    let Some(shop) = Shop::start().await else { return };
+    abandon(&shop, "a").await;
+    shop.job_after("0 seconds").await;
+    assert_eq!(shop.books("a").await, only_charged());
+    shop.job_after("1 minute").await;
+    assert_eq!((shop.books("a").await, shop.pending().await), (paid(), vec![]));
+    assert_eq!(shop.mock.mails(), ["a:4200"]);
+}
+
+#[tokio::test]
+async fn rows_are_deleted_without_a_charge_if_their_order_is_declined_or_paid() {
+    let Some(shop) = Shop::start().await else { return };
+    shop.pay("a", "expired").await.unwrap_err();
+    shop.pay("b", "visa").await.unwrap();
+    shop.run("UPDATE orders SET paid = true WHERE id = 'c'").await;
+    shop.pay("c", "visa").await.unwrap_err();
+    assert_eq!(shop.pending().await, ["a", "b", "c"]);
+    shop.job_after("1 minute").await;
+    assert!(shop.pending().await.is_empty());
+    assert_eq!((shop.books("a").await, shop.books("b").await), (untouched(), paid()));
+    assert!(shop.mock.charges("c").is_empty());
+}
+
+#[tokio::test]
+async fn only_the_row_that_was_due_is_deleted() {
+    let Some(shop) = Shop::start().await else { return };
+    shop.pay("a", "expired").await.unwrap_err();
+    shop.advance("1 minute").await;
+    shop.pay("a", "expired").await.unwrap_err();
+    shop.job_after("0 seconds").await;
+    assert_eq!(shop.texts("SELECT id::text FROM pending").await, ["2"]);
+}
+
+#[tokio::test]
+async fn a_failing_row_is_logged_and_tried_less_often_and_holds_up_no_other() {
+    let Some(shop) = Shop::start().await else { return };
+    shop.pay("a", "lost").await.unwrap_err();
+    abandon(&shop, "b").await;
+    for (interval, tries) in
+        [("10 minutes", 1), ("5 minutes", 1), ("10 minutes", 2), ("15 minutes", 2), ("9 days", 3), ("1 hour", 4)]
+    {
+        shop.job_after(interval).await;
+        assert_eq!(shop.logged("a", "UnknownOutcome"), tries, "after another {interval}");
+        assert_eq!((shop.books("b").await, shop.pending().await), (paid(), vec!["a".to_owned()]));
+    }
+}
+
+#[tokio::test]
+async fn a_row_is_only_reported_after_29_days() {
+    let Some(shop) = Shop::start().await else { return };
+    abandon(&shop, "a").await;
+    shop.advance("2 hours").await;
+    abandon(&shop, "b").await;
+    shop.job_after("28 days 23 hours").await;
+    assert_eq!((shop.books("a").await, shop.books("b").await), (only_charged(), paid()));
+    // The charge's record has expired by now, so a call would return `NoCard`.
+    shop.job_after("2 days").await;
+    assert_eq!((shop.pending().await, shop.logged("a", "needs an operator")), (vec!["a".to_owned()], 2));
+}
+
+#[tokio::test]
+#[ignore = "waits for the job's timeout of 30 seconds"]
+async fn a_call_that_hangs_holds_up_no_other_row() {
+    let Some(shop) = Shop::start().await else { return };
+    shop.run("UPDATE orders SET email = 'slow@example.org' WHERE id = 'a'").await;
+    abandon(&shop, "a").await;
+    abandon(&shop, "b").await;
+    shop.job_after("1 minute").await;
+    assert_eq!((shop.books("b").await, shop.pending().await), (paid(), vec!["a".to_owned()]));
+    assert_eq!(shop.logged("a", "timed out"), 1);
+}
+
+#[tokio::test]
+#[ignore = "waits for the job's next round"]
+async fn the_job_runs_again_a_minute_after_a_round_has_failed() {
+    let Some(shop) = Shop::start().await else { return };
+    shop.mock.is_mail_down.store(true, SeqCst);
+    shop.pay("a", "visa").await.unwrap_err();
+    shop.mock.is_mail_down.store(false, SeqCst);
+    shop.advance("1 minute").await;
+    shop.run("ALTER TABLE pending RENAME TO missing").await;
+    let began = Instant::now();
+    let repair = async {
+        eventually("a round has failed", async || shop.log().contains("cannot update the pending payments")).await;
+        shop.run("ALTER TABLE missing RENAME TO pending").await;
+        eventually("the row is deleted", async || shop.pending().await.is_empty()).await;
+    };
+    tokio::select! {
+        () = shop.on_engine(shop.payments().run_job()) => panic!("the job has ended"),
+        () = repair => assert!(began.elapsed().as_secs() >= 60),
+    }
+    assert_eq!(shop.mock.mails(), ["a:4200"]);
+}

@@ -1,0 +1,172 @@
+//! A private database, an engine and the mock, for one test.
+
+use std::fs::{self, File};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use idem::postgres::PostgresStore;
+use idem::{Engine, ErrorKind, with_engine};
+use sqlx::{Executor as _, PgPool};
+use tempfile::TempDir;
+use test_support::Postgres;
+use tracing::subscriber::DefaultGuard;
+
+use crate::clients::Client;
+use crate::mock::Mock;
+use crate::plain::service::{PayError, Payments};
+
+/// A limit that only a hang exceeds.
+pub(crate) const LIMIT: Duration = Duration::from_secs(120);
+/// The total of every order that [`Shop::start`] creates.
+pub(crate) const CENTS: i64 = 4200;
+
+pub(crate) struct Shop {
+    pub(crate) db: PgPool,
+    pub(crate) engine: Engine,
+    pub(crate) mock: Arc<Mock>,
+    pub(crate) server: Postgres,
+    pub(crate) dir: TempDir,
+    _subscriber: DefaultGuard,
+}
+
+impl Shop {
+    /// Starts the example's database with the unpaid orders `a` to `d`. Without Postgres, the caller skips its test.
+    pub(crate) async fn start() -> Option<Self> {
+        let shop = Self::empty(crate::plain::SCHEMA, Duration::ZERO).await?;
+        shop.run(&format!("INSERT INTO orders SELECT unnest('{{a,b,c,d}}'::text[]), 'ann@example.org', {CENTS}")).await;
+        Some(shop)
+    }
+
+    pub(crate) async fn empty(schema: &str, latency: Duration) -> Option<Self> {
+        let server = Postgres::start_or_skip(&["max_connections=200"])?;
+        let dir = TempDir::new().unwrap();
+        let log = Arc::new(File::options().create(true).append(true).open(dir.path().join("log")).unwrap());
+        let subscriber = tracing::subscriber::set_default(logger().with_writer(log).finish());
+        let db = PgPool::connect(&server.url()).await.unwrap();
+        db.execute(idem::postgres::SCHEMA).await.unwrap();
+        db.execute(schema).await.unwrap();
+        let engine = Engine::builder(PostgresStore::new(&db)).store_timeout(Duration::from_secs(20)).build().unwrap();
+        let mock = Mock::start(&dir.path().join("mock"), latency);
+        Some(Self { db, engine, mock, server, dir, _subscriber: subscriber })
+    }
+
+    pub(crate) fn client(&self) -> Client {
+        Client { socket: self.dir.path().join("mock"), worker: 0 }
+    }
+
+    pub(crate) fn payments(&self) -> Payments {
+        Payments { db: self.db.clone(), provider: self.client(), mailer: self.client() }
+    }
+
+    /// Runs `calls` on this shop's engine.
+    pub(crate) async fn on_engine<T>(&self, calls: impl Future<Output = T>) -> T {
+        with_engine(self.engine.clone(), Box::pin(calls)).await
+    }
+
+    pub(crate) async fn pay(&self, order: &str, card: &str) -> Result<String, PayError> {
+        self.on_engine(self.payments().pay(order, Some(card))).await
+    }
+
+    pub(crate) async fn webhook(&self, order: &str) -> Result<String, PayError> {
+        self.on_engine(self.payments().pay(order, None)).await
+    }
+
+    /// Lets `interval` pass, and runs one round of the job.
+    pub(crate) async fn job_after(&self, interval: &str) {
+        self.advance(interval).await;
+        self.on_engine(self.payments().finish_pending()).await.unwrap();
+    }
+
+    /// Makes the pending rows and idem's records older by `interval`.
+    pub(crate) async fn advance(&self, interval: &str) {
+        let back = format!("- interval '{interval}'");
+        self.run(&format!("UPDATE pending SET created_at = created_at {back}, due_at = due_at {back}")).await;
+        self.run(&format!("UPDATE idem_records SET expires_at = expires_at {back}")).await;
+    }
+
+    /// Lets a total change at any time, as in a service that does not enforce the example's rule.
+    pub(crate) async fn unlock_totals(&self) {
+        let keys = "SELECT format('ALTER TABLE %s DROP CONSTRAINT %I', conrelid::regclass, conname)
+            FROM pg_constraint WHERE confrelid = 'orders'::regclass";
+        self.run(&self.texts(keys).await.join(";")).await;
+    }
+
+    pub(crate) async fn run(&self, statements: &str) {
+        self.db.execute(statements).await.unwrap();
+    }
+
+    pub(crate) async fn texts(&self, query: &str) -> Vec<String> {
+        sqlx::query_scalar(query).fetch_all(&self.db).await.unwrap()
+    }
+
+    /// Returns the order of each pending row.
+    pub(crate) async fn pending(&self) -> Vec<String> {
+        self.texts("SELECT order_id FROM pending ORDER BY id").await
+    }
+
+    /// Returns an order's charges, its credits, and whether it is marked as paid.
+    pub(crate) async fn books(&self, order: &str) -> (Vec<i64>, Vec<i64>, bool) {
+        let sql = "SELECT array(SELECT cents FROM credits WHERE order_id = $1), paid FROM orders WHERE id = $1";
+        let (credits, paid) = sqlx::query_as(sql).bind(order).fetch_one(&self.db).await.unwrap();
+        (self.mock.charges(order), credits, paid)
+    }
+
+    /// Settles each blocked charge as an operator does, and returns their references.
+    pub(crate) async fn resolve_blocked(&self) -> Vec<String> {
+        let mut references = Vec::new();
+        for (identity, known) in self.engine.unresolved("payments.charge", Duration::ZERO).await.unwrap() {
+            let scope_and_key = identity.text().strip_prefix("payments.charge:").unwrap();
+            let reference = scope_and_key.trim_start_matches(':').replace(':', "/");
+            let resolution = self.engine.resolve(&identity, known.fence);
+            match self.mock.find(&reference) {
+                Some(receipt) => resolution.completed(&receipt).await.unwrap(),
+                None => resolution.rejected().await.unwrap(),
+            };
+            references.push(reference);
+        }
+        references.sort();
+        references
+    }
+
+    pub(crate) fn log(&self) -> String {
+        fs::read_to_string(self.dir.path().join("log")).unwrap()
+    }
+
+    /// Returns how many lines of the log have `text` and name `order`.
+    pub(crate) fn logged(&self, order: &str, text: &str) -> usize {
+        self.log().lines().filter(|line| line.contains(&format!("order={order:?}")) && line.contains(text)).count()
+    }
+}
+
+pub(crate) fn logger() -> tracing_subscriber::fmt::SubscriberBuilder {
+    tracing_subscriber::fmt().with_ansi(false)
+}
+
+/// The books of an order that was charged and credited once.
+pub(crate) fn paid() -> (Vec<i64>, Vec<i64>, bool) {
+    (vec![CENTS], vec![CENTS], true)
+}
+
+pub(crate) fn only_charged() -> (Vec<i64>, Vec<i64>, bool) {
+    (vec![CENTS], vec![], false)
+}
+
+pub(crate) fn untouched() -> (Vec<i64>, Vec<i64>, bool) {
+    (vec![], vec![], false)
+}
+
+#[track_caller]
+pub(crate) fn kind(result: Result<String, PayError>) -> ErrorKind {
+    match result {
+        Err(PayError::Idem(error)) => error.kind(),
+        other => panic!("{other:?}"),
+    }
+}
+
+pub(crate) async fn eventually(what: &str, mut condition: impl AsyncFnMut() -> bool) {
+    let began = Instant::now();
+    while !condition().await {
+        assert!(began.elapsed() < LIMIT, "timed out waiting until {what}");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}

@@ -1,0 +1,187 @@
+//! `pay` and its steps, as the checkout and the webhook call them.
+
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use idem::ErrorKind;
+use sqlx::Executor as _;
+use sqlx::postgres::PgPoolOptions;
+use tokio::time::sleep;
+
+use crate::mock::Stage;
+use crate::plain::service::{PayError, Payments};
+use crate::shop::{Shop, eventually, kind, only_charged, paid, untouched};
+
+#[tokio::test]
+async fn an_order_accepts_another_card_until_it_is_charged() {
+    let Some(shop) = Shop::start().await else { return };
+    assert!(matches!(shop.pay("a", "expired").await, Err(PayError::Declined)));
+    assert!(matches!(shop.pay("a", "offline").await, Err(PayError::Unreachable)));
+    assert_eq!(shop.books("a").await, untouched());
+    for card in ["visa", "mastercard"] {
+        assert_eq!(shop.pay("a", card).await.unwrap(), "a:4200");
+    }
+    assert_eq!(shop.books("a").await, paid());
+    assert_eq!(shop.mock.mails(), ["a:4200"]);
+    assert_eq!(shop.pending().await, ["a"; 3]);
+}
+
+#[tokio::test]
+async fn a_call_without_a_card_charges_nothing_and_blocks_nothing() {
+    let Some(shop) = Shop::start().await else { return };
+    assert!(matches!(shop.webhook("a").await, Err(PayError::NoCard)));
+    assert_eq!((shop.books("a").await, shop.pending().await), (untouched(), vec![]));
+    shop.pay("a", "visa").await.unwrap();
+}
+
+#[tokio::test]
+async fn a_paid_order_is_not_charged_after_its_records_have_expired() {
+    let Some(shop) = Shop::start().await else { return };
+    shop.pay("a", "visa").await.unwrap();
+    shop.advance("29 days").await;
+    shop.pay("a", "visa").await.unwrap();
+    shop.advance("2 days").await;
+    for _ in 0..2 {
+        assert!(matches!(shop.pay("a", "visa").await, Err(PayError::AlreadyPaid)));
+    }
+    assert_eq!((shop.books("a").await, shop.mock.mails().len()), (paid(), 1));
+}
+
+#[tokio::test]
+async fn a_busy_pool_blocks_no_order() {
+    let Some(shop) = Shop::start().await else { return };
+    let options = PgPoolOptions::new().max_connections(1).acquire_timeout(Duration::from_secs(2));
+    let payments = Payments { db: options.connect_lazy(&shop.server.url()).unwrap(), ..shop.payments() };
+    let mut held = None;
+    eventually("the pool's connection is taken", async || {
+        held = payments.db.acquire().await.ok();
+        held.is_some()
+    })
+    .await;
+    let result = shop.on_engine(payments.pay("a", Some("visa"))).await;
+    assert!(matches!(result, Err(PayError::Db(sqlx::Error::PoolTimedOut))), "{result:?}");
+    shop.pay("a", "visa").await.unwrap();
+    assert_eq!(shop.books("a").await, paid());
+}
+
+#[tokio::test]
+async fn a_retry_mails_the_receipt_of_an_order_that_is_already_marked_as_paid() {
+    let Some(shop) = Shop::start().await else { return };
+    shop.mock.is_mail_down.store(true, SeqCst);
+    assert!(matches!(shop.pay("a", "visa").await, Err(PayError::Mail)));
+    assert_eq!(shop.books("a").await, paid());
+    shop.mock.is_mail_down.store(false, SeqCst);
+    // The condition in `credit` protects the order even without that step's record.
+    shop.engine.operation("payments.credit").key("a").forget().await.map(|was_known| assert!(was_known)).unwrap();
+    shop.pay("a", "mastercard").await.unwrap();
+    assert_eq!((shop.books("a").await, shop.mock.mails().len()), (paid(), 1));
+}
+
+#[tokio::test]
+async fn an_order_is_marked_as_paid_only_together_with_its_credit() {
+    let Some(shop) = Shop::start().await else { return };
+    shop.run("ALTER TABLE credits ADD CONSTRAINT closed CHECK (false)").await;
+    assert!(matches!(shop.pay("a", "visa").await, Err(PayError::Db(_))));
+    assert_eq!(shop.books("a").await, only_charged());
+    shop.run("ALTER TABLE credits DROP CONSTRAINT closed").await;
+    shop.pay("a", "visa").await.unwrap();
+    assert_eq!(shop.books("a").await, paid());
+}
+
+#[tokio::test]
+async fn a_total_cannot_change_while_its_order_is_pending_or_paid() {
+    let Some(shop) = Shop::start().await else { return };
+    let change = async |cents| shop.db.execute(format!("UPDATE orders SET cents = {cents}").as_str()).await;
+    shop.pay("a", "expired").await.unwrap_err();
+    change(3900).await.unwrap_err();
+    shop.job_after("1 minute").await;
+    change(3900).await.unwrap();
+    assert_eq!(shop.pay("a", "visa").await.unwrap(), "a:3900");
+    shop.job_after("1 minute").await;
+    assert!(shop.pending().await.is_empty());
+    change(5000).await.unwrap_err();
+}
+
+#[tokio::test]
+async fn a_total_that_changes_just_before_the_pending_row_is_not_charged() {
+    let Some(shop) = Shop::start().await else { return };
+    let mut cart = shop.db.begin().await.unwrap();
+    cart.execute("UPDATE orders SET cents = 5000").await.unwrap();
+    let commit = async {
+        let waiting = "SELECT query FROM pg_stat_activity WHERE wait_event_type = 'Lock'";
+        eventually("`pay` has read the old total", async || !shop.texts(waiting).await.is_empty()).await;
+        cart.commit().await.unwrap();
+    };
+    let (result, ()) = tokio::join!(shop.pay("a", "visa"), commit);
+    assert!(matches!(result, Err(PayError::Db(_))), "{result:?}");
+    assert_eq!(shop.pay("a", "visa").await.unwrap(), "a:5000");
+    assert_eq!(shop.books("a").await, (vec![5000], vec![5000], true));
+}
+
+#[tokio::test]
+async fn a_total_that_changes_during_the_charge_is_reported_until_it_is_restored() {
+    let Some(shop) = Shop::start().await else { return };
+    shop.unlock_totals().await;
+    let (held, charged) = (shop.mock.replies.write().await, shop.mock.next(Stage::Charged));
+    let change = async {
+        charged.await;
+        shop.run("UPDATE orders SET cents = 5000").await;
+        drop(held);
+    };
+    let (result, ()) = tokio::join!(shop.pay("a", "visa"), change);
+    assert!(matches!(result, Err(PayError::TotalChanged)), "{result:?}");
+    assert_eq!(kind(shop.pay("a", "visa").await), ErrorKind::Mismatch);
+    shop.job_after("1 minute").await;
+    assert_eq!((shop.books("a").await, shop.logged("a", "Mismatch")), (only_charged(), 2));
+
+    shop.run("UPDATE orders SET cents = (SELECT cents FROM pending ORDER BY id LIMIT 1)").await;
+    shop.job_after("1 hour").await;
+    assert_eq!((shop.books("a").await, shop.pending().await), (paid(), vec![]));
+}
+
+#[tokio::test]
+async fn a_payment_finishes_after_a_disconnect() {
+    let Some(shop) = Shop::start().await else { return };
+    let (held, charged) = (shop.mock.replies.write().await, shop.mock.next(Stage::Charged));
+    tokio::select! {
+        result = shop.pay("a", "visa") => panic!("{result:?}"),
+        _ = charged => drop(held),
+    }
+    eventually("the receipt is mailed", async || !shop.mock.mails().is_empty()).await;
+    assert_eq!(shop.books("a").await, paid());
+}
+
+#[tokio::test]
+async fn a_webhook_and_a_second_click_during_the_charge_share_the_result() {
+    let Some(shop) = Shop::start().await else { return };
+    let (held, charged) = (shop.mock.replies.write().await, shop.mock.next(Stage::Charged));
+    let duplicates = async {
+        charged.await;
+        let reply = async {
+            sleep(Duration::from_millis(300)).await;
+            drop(held);
+        };
+        tokio::join!(shop.webhook("a"), shop.pay("a", "visa"), reply)
+    };
+    let (first, (webhook, second, ())) = tokio::join!(shop.pay("a", "visa"), duplicates);
+    assert_eq!([first, webhook, second].map(Result::unwrap), ["a:4200"; 3]);
+    assert_eq!((shop.books("a").await, shop.mock.mails().len()), (paid(), 1));
+}
+
+#[tokio::test]
+async fn an_invalid_address_is_logged_and_the_payment_finishes() {
+    let Some(shop) = Shop::start().await else { return };
+    shop.run("UPDATE orders SET email = 'nobody'").await;
+    shop.pay("a", "visa").await.unwrap();
+    assert_eq!((shop.books("a").await, shop.logged("a", "address is invalid")), (paid(), 1));
+}
+
+#[tokio::test]
+async fn the_buyer_is_asked_to_try_again_only_if_nothing_was_charged() {
+    let Some(shop) = Shop::start().await else { return };
+    shop.mock.is_mail_down.store(true, SeqCst);
+    for (order, card) in [("a", "expired"), ("a", "offline"), ("b", "lost"), ("b", "expired"), ("c", "visa")] {
+        let advice = shop.pay(order, card).await.unwrap_err().advice();
+        assert_eq!(advice.contains("don't order again"), !shop.mock.charges(order).is_empty(), "{order}: {advice}");
+    }
+}
