@@ -129,6 +129,7 @@ fn the_guides_table_of_errors_is_true() {
         ResultNotKept,
         Undecodable,
         Corrupt,
+        Constraint,
         NoEngine,
         Config,
     ];

@@ -203,3 +203,19 @@ async fn a_refused_connection_names_postgres_and_the_address() {
     assert!(printed.starts_with(&format!("cannot connect to Postgres at 127.0.0.1:{port}: ")), "{printed}");
     assert!(printed.contains("refused") && !printed.contains("hunter2") && !printed.contains("app"), "{printed}");
 }
+
+#[tokio::test]
+async fn a_deferred_constraint_counts_like_an_error_of_the_body() {
+    let Some(db) = Db::start(&[]).await else { return };
+    db.run("CREATE TABLE seats (number int UNIQUE INITIALLY DEFERRED)").await;
+    let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
+    let _recording = metrics_025::set_default_local_recorder(&recorder);
+    let call = idem::Engine::in_memory().operation("seats.book").key("1");
+    let booking = call.run_on(&db.pool, async |tx, _| {
+        sqlx::query("INSERT INTO seats VALUES (1), (1)").execute(tx).await.unwrap();
+        Ok::<_, idem::Error>(())
+    });
+    assert_eq!(booking.await.unwrap_err().kind(), ErrorKind::Constraint);
+    let text = recorder.handle().render();
+    assert!(text.contains(r#"idem_calls_total{operation="seats.book",outcome="failed"} 1"#), "{text}");
+}
