@@ -53,15 +53,18 @@ impl<S: Session> Open<S> {
                 }
                 Budget::Uncertain { tags, .. } => tags,
             };
+            // Postgres shows what a session waits for only to its login role, which this one may have left. An idle
+            // session whose connection was lost would then count as stalled until the server notices.
+            execute(self, "SET LOCAL ROLE NONE").await?;
             let running = match self.query(RUNNING, &[tags.join(",").as_bytes()]).await {
                 Err(error) if error.sqlstate() == Some(NO_PRIVILEGE) => {
                     self.pool.abandoned.forget_unreadable(&tags);
-                    self.restart().await?;
-                    continue;
+                    Vec::new()
                 }
                 reply => reply.map_err(PostgresError::uncommitted)?,
             };
             self.pool.abandoned.update(&tags, &running);
+            self.restart().await?;
         }
     }
 
@@ -98,7 +101,7 @@ impl<S: Session> Open<S> {
         reply.inspect(|_| self.may_outlive_connection = false)
     }
 
-    /// Replaces an aborted transaction with a new one, which leaves the driver's count as it is.
+    /// Replaces the transaction with a new one, which leaves the driver's count as it is.
     async fn restart(&mut self) -> Result<(), StoreError> {
         execute(self, "ROLLBACK AND CHAIN").await
     }

@@ -12,8 +12,8 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::{
-    BoxError, LIMIT, Pool, Shop, UNAVAILABLE, call, calls, eventually, idem_error, insert, is_idle, keyless_call, pay,
-    pool_at, run, skip_ahead,
+    BoxError, LIMIT, Pool, Shop, UNAVAILABLE, call, calls, connect, eventually, idem_error, insert, is_idle,
+    keyless_call, pay, pool_at, run, skip_ahead, url,
 };
 
 const SIZE: u32 = 3;
@@ -218,6 +218,35 @@ async fn a_lock_on_idems_table_leaves_at_most_one_session_for_each_connection() 
         resumes(&pool, "stuck-0").await;
         assert_eq!(shop.stored(), (1, 1));
     }
+}
+
+#[tokio::test]
+async fn an_idle_session_is_no_stall_for_a_login_that_switches_its_role() {
+    let Some(shop) = Shop::start(&["max_prepared_transactions=1"]) else { return };
+    shop.sql(
+        "CREATE ROLE app; GRANT ALL ON ALL TABLES IN SCHEMA public TO app;
+        CREATE ROLE web LOGIN IN ROLE app; ALTER ROLE web SET role = app",
+    );
+    let [pool, other] =
+        [SIZE, 1].map(|size| connect(&url(shop.server.port()).replace("postgres@", "web@"), size, LIMIT));
+    shop.lock("idem_records");
+    let stuck = fill(&pool, "stuck");
+    eventually("the claims wait", || shop.sessions(WAITS_FOR_LOCK) == SIZE).await;
+    skip_ahead(STATEMENT_LIMIT).await;
+    timeout(LIMIT, stuck.join_all()).await.expect("the claims time out");
+    assert_stalled(&pool).await;
+
+    // This session keeps the claims' tags while it is idle, as one does whose connection was lost.
+    let take_tags = "SELECT pg_advisory_xact_lock_shared((classid::bigint << 32) | objid::bigint) FROM pg_locks
+        WHERE locktype = 'advisory' AND mode = 'ShareLock'";
+    let orphan = keyless_call().run_on(&other, async |db, _| {
+        run(db, take_tags).await?;
+        shop.unlock();
+        let resuming = async move { resumes(&pool, "later").await };
+        Ok::<_, BoxError>(tokio::spawn(resuming).await?)
+    });
+    orphan.await.unwrap();
+    assert_eq!(shop.sql("SELECT count(*) FROM payments WHERE order_id = 'later'"), "1");
 }
 
 #[tokio::test]
