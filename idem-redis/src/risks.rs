@@ -14,7 +14,7 @@ impl Risks {
     /// The server evicts records when it is full.
     const EVICTS: Self = Self(1);
     /// The user lacks the permission to find out whether the server evicts records.
-    const MAY_EVICT: Self = Self(2);
+    pub(crate) const MAY_EVICT: Self = Self(2);
     /// The server's recent writes exist only in its memory.
     const VOLATILE: Self = Self(4);
 

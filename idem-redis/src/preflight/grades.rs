@@ -237,6 +237,9 @@ impl Server {
                 "the server evicts records; set `maxmemory-policy noeviction`, but first make sure that it has free \
                  memory and is not also a cache, because a full server then refuses all writes",
             ),
+            None if self.lacks_memory_permission => {
+                (Unknown, "this user may not run INFO, so calls that must not repeat are refused; grant `+info`")
+            }
             None => (Unknown, "INFO is unavailable; verify `maxmemory-policy noeviction`"),
         }
     }

@@ -10,6 +10,7 @@ use crate::address::Address;
 use crate::connection::{Connection, Deployment, Endpoint, Node, Purpose};
 use crate::error::{RedisCause, RequestError, UPSTREAM_FAILURE};
 use crate::info::{Expected, Info, text};
+use crate::risks::Risks;
 
 /// How long to wait for an AOF rewrite that may be creating the file.
 const REWRITE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -23,12 +24,15 @@ pub(super) struct Server {
     /// Whether a pending AOF rewrite may be the server's first. Until the first rewrite finishes, a restart cannot load
     /// the AOF.
     pub(super) may_be_creating_aof: bool,
+    /// Whether the user's ACL, rather than the server, hides the eviction policy.
+    pub(super) lacks_memory_permission: bool,
 }
 
 impl Server {
     pub(super) async fn read(node: &Node) -> Result<Self, RequestError> {
         let connection = node.connection(Purpose::Calls).await?;
-        let mut server = Self::default();
+        let lacks_memory_permission = !connection.risks().among(Risks::MAY_EVICT).is_empty();
+        let mut server = Self { lacks_memory_permission, ..Self::default() };
         let deadline = Instant::now() + REWRITE_TIMEOUT;
         loop {
             server.info = Info(query(&connection, &["INFO", "persistence"]).await?.map(text).unwrap_or_default());

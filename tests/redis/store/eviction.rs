@@ -294,6 +294,8 @@ async fn a_user_who_may_not_read_the_eviction_policy_is_refused() {
 
     let engine = patient(as_app(&server).build().unwrap());
     engine.ready().await.unwrap();
+    let preflight = engine.preflight().await.unwrap();
+    assert!(preflight.reason(idem::preflight::Fault::FullMemory).contains("+info"), "{preflight:?}");
     assert_eq!((call(&engine, "other").await, pay(&engine, "paid").await), (Ok(true), Ok(false)));
     assert_refused_with(PERMISSION, pay(&engine, "k").await);
     run(&server, "ACL SETUSER app +info");
