@@ -21,6 +21,10 @@ use crate::failure::Failure;
 
 const VARIABLE: &str = "IDEM_ADD_RECORDS";
 
+/// A new operation has no records, although its side effect may have happened under another one's.
+const MOVED_STEP: &str = "If a new operation does work that was part of another annotated function, a retry that replays \
+    that function would do the work again. In that case, undo the change, or call it from inside that function.\n\n";
+
 /// How long the engine must be idle after the scenario has returned.
 const IDLE_TIME: Duration = Duration::from_millis(100);
 const TIME_LIMIT: Duration = Duration::from_secs(30);
@@ -77,6 +81,8 @@ const TIME_LIMIT: Duration = Duration::from_secs(30);
 /// - Calls on another engine, and calls that the scenario does not make.
 /// - A variant, an `Option` or a collection that the scenario leaves unused, and values that it does not have, such as
 ///   one that no longer fits a narrower integer. Give each argument a different value, or swapping two goes unnoticed.
+/// - A variant that a call returns instead of the one in its line. Add a call with another key for it.
+/// - A side effect that moves out of an annotated function. If it moves into a new one, the check only cautions you.
 /// - A value that keeps its field but changes its meaning, such as cents that become euros, and a renamed field that a
 ///   flattened map takes in.
 /// - The response that a layer stores, which is replayed unchanged.
@@ -220,7 +226,10 @@ fn check_recorded(file: &File<'_>, calls: &[ObservedCall], may_add: bool) -> Res
     } else {
         format!("Run this test with `{VARIABLE}=1` to add the missing lines to {path}, and commit that file.")
     };
-    Err(Failure(format!("{}\n\n{next_step}", Vec::from_iter(problems).join("\n"))))
+    let is_new =
+        |record: &Written| file.records.iter().all(|old| old.address.identity.name() != record.address.identity.name());
+    let caution = if !file.records.is_empty() && records.iter().any(is_new) { MOVED_STEP } else { "" };
+    Err(Failure(format!("{}\n\n{caution}{next_step}", Vec::from_iter(problems).join("\n"))))
 }
 
 /// Describes what `record` has that none of the `records` of the same call has.

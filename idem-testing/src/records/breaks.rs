@@ -50,8 +50,8 @@ fn why_unmatched(record: &Written, calls: &[&ObservedCall], records: &[Written])
     let Address { identity, in_tx } = &record.address;
     if calls.iter().any(|call| call.addresses.contains(&record.address)) {
         return "the compared arguments have changed, so a retry would fail with `Mismatch` (422) until the record \
-                expires. Make a new field, or a new last argument, an `Option` that is `None` in this call, or skip \
-                it. Undo any other change."
+                expires. Make a new field, or a new last argument, an `Option` that is `None` in this call. A new \
+                argument can also be skipped. Undo any other change, including one in what a layer compares."
             .into();
     }
     if let Some(call) = calls.iter().find(|call| call.addresses.iter().any(|address| address.identity == *identity)) {
@@ -132,7 +132,8 @@ fn why_changed(reread: &Reread) -> Option<String> {
     if let Some(lost) = fields::lost(reread) {
         return Some(format!(
             "a retry would get a result without the stored value of {lost}. Give a renamed field \
-             `#[serde(rename = \"OLD_NAME\", alias = \"NEW_NAME\")]`, and undo any other change."
+             `#[serde(rename = \"OLD_NAME\", alias = \"NEW_NAME\")]`, and undo any other change. An `alias` alone \
+             replays the value, but is reported too, because old code could not read the new name."
         ));
     }
     let changed = fields::other_variant(reread)?;

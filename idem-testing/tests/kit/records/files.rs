@@ -37,6 +37,22 @@ async fn nothing_is_written_without_the_variable() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_a_new_operation_beside_older_ones_may_be_a_moved_step() {
+    let with_step = async |engine: &Engine| {
+        pay(1).await.unwrap();
+        engine.operation("invoice").key(&1).run(async |_| Ok::<_, Error>(())).await.unwrap();
+    };
+    let repository = recorded(&[1]).await;
+    let results = [
+        repository.check(false, with_step).await,
+        repository.check(false, paying(&[1, 2])).await,
+        Repository::new().check(false, with_step).await,
+    ];
+    let cautions = results.map(|result| result.unwrap_err().to_string().contains("would do the work again"));
+    assert_eq!(cautions, [true, false, false]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn lines_are_sorted_whatever_the_order_of_the_calls() {
     let repository = recorded(&[3, 1, 1]).await;
     assert_fails(repository.check(true, paying(&[2, 3, 1])).await, ADDED);
