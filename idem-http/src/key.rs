@@ -43,6 +43,7 @@ impl ClientKey {
     ///
     /// idem cannot tell that a client has chosen this text, so pass the `ClientKey` itself to an annotated function.
     /// **If the text becomes a key without a scope, anyone who knows or guesses it can get its result.**
+    #[doc(alias("as_str", "to_string", "into_inner"))]
     #[must_use]
     pub fn shared(self) -> Option<String> {
         self.0
@@ -59,7 +60,13 @@ impl ClientKey {
 /// may be quoted.
 impl From<&str> for ClientKey {
     fn from(key: &str) -> Self {
-        Self(Some(key.to_owned()))
+        key.to_owned().into()
+    }
+}
+
+impl From<String> for ClientKey {
+    fn from(key: String) -> Self {
+        Self(Some(key))
     }
 }
 
