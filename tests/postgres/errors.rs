@@ -210,10 +210,10 @@ async fn a_deferred_constraint_counts_like_an_error_of_the_body() {
     db.run("CREATE TABLE seats (number int UNIQUE INITIALLY DEFERRED)").await;
     let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
     let _recording = metrics_025::set_default_local_recorder(&recorder);
-    let call = idem::Engine::in_memory().operation("seats.book").key("1");
+    let call = Engine::in_memory().operation("seats.book").key("1");
     let booking = call.run_on(&db.pool, async |tx, _| {
         sqlx::query("INSERT INTO seats VALUES (1), (1)").execute(tx).await.unwrap();
-        Ok::<_, idem::Error>(())
+        Ok::<_, Error>(())
     });
     assert_eq!(booking.await.unwrap_err().kind(), ErrorKind::Constraint);
     let text = recorder.handle().render();

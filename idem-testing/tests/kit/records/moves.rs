@@ -63,7 +63,7 @@ async fn a_rename_needs_its_fallback_until_the_old_line_is_deleted() {
     repository.assert_fails(old(), &["records.jsonl:2: `charge`", "would run again"]).await;
     repository.assert_fails(new(), &["records.jsonl:3: `pay`", "would run again", "delete the line"]).await;
     let text = repository.text();
-    std::fs::write(&repository.path, Vec::from_iter(text.lines().take(2)).join("\n")).unwrap();
+    std::fs::write(&repository.path, text.lines().take(2).collect::<Vec<_>>().join("\n")).unwrap();
     repository.run(false, new()).await.unwrap();
 }
 

@@ -85,7 +85,7 @@ async fn a_nested_scope_separates_tenants_and_unscoped_shares_their_work() {
 #[tokio::test]
 async fn unscoped_does_not_exempt_the_calls_below_it() {
     idem::test_engine!();
-    assert_refused(pay("acme", 1, shared(1, charge(Some(1)))).await, "`scope`", "`unscoped`");
+    assert_refused(Box::pin(pay("acme", 1, shared(1, charge(Some(1))))).await, "`scope`", "`unscoped`");
     assert_eq!(shared(1, charge(Some(1))).await, Ok(1));
 }
 
