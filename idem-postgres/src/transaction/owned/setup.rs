@@ -57,14 +57,15 @@ impl<S: Session> Open<S> {
             // session whose connection was lost would then count as stalled until the server notices.
             execute(self, "SET LOCAL ROLE NONE").await?;
             let running = match self.query(RUNNING, &[tags.join(",").as_bytes()]).await {
-                Err(error) if error.sqlstate() == Some(NO_PRIVILEGE) => {
-                    self.pool.abandoned.forget_unreadable(&tags);
-                    Vec::new()
-                }
-                reply => reply.map_err(PostgresError::uncommitted)?,
+                Err(error) if error.sqlstate() == Some(NO_PRIVILEGE) => None,
+                reply => Some(reply.map_err(PostgresError::uncommitted)?),
             };
-            self.pool.abandoned.update(&tags, &running);
+            // This comes first, because a stall is remembered for less time than a slow round trip takes.
             self.restart().await?;
+            match running {
+                Some(running) => self.pool.abandoned.update(&tags, &running),
+                None => self.pool.abandoned.forget_unreadable(&tags),
+            }
         }
     }
 
