@@ -164,10 +164,15 @@ async fn a_former_fingerprint_that_the_layer_accepts_passes() {
     assert_fails(check(false, false).await, "`Mismatch`");
 }
 
+#[idempotent(name = "invoices.create", key = order)]
+async fn create_invoice(order: &str, cents: u64) -> Result<u64, Error> {
+    Ok(17)
+}
+
 #[tokio::test]
 async fn retries_survive_a_deploy() -> Result<(), Failure> {
     let scenario = async |_engine: &Engine| {
-        Payments.charge("order-1", "visa", 4200).await.unwrap();
+        create_invoice("order-1", 4200).await.unwrap();
     };
     check_records("tests/records.jsonl", |builder| builder, scenario).await
 }
