@@ -27,8 +27,8 @@ const MAX_KEY_LEN: usize = 255;
 /// }
 ///
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Error> {
-/// // In a test:
-/// idem::test_engine!();
+/// # idem::install(idem::Engine::in_memory()).unwrap();
+/// // A test can make a key from its text.
 /// assert_eq!(create_invoice(7, "a-1".into(), 500).await?, "invoice a-1 for 500 cents");
 /// # Ok(()) }
 /// ```
