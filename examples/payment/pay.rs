@@ -54,7 +54,8 @@ impl Payments {
             return Err(PayError::AlreadyPaid);
         }
         let card = card.ok_or(PayError::NoCard)?;
-        let request = self.provider.charge(order, card, row.cents);
+        let reference = self.reference(order);
+        let request = self.provider.charge(&reference, card, row.cents);
         timeout(Duration::from_secs(10), request).await.map_err(|_| PayError::Provider)?
     }
 

@@ -47,6 +47,12 @@ impl PayError {
 }
 
 impl Payments {
+    /// Returns the provider's name for an order. A charge and its lookup must agree on it.
+    #[allow(clippy::unused_self, reason = "with tenants, the reference includes one")]
+    pub(super) fn reference(&self, order: &str) -> String {
+        order.to_owned()
+    }
+
     pub(super) async fn mail(
         &self,
         order: &str,

@@ -8,20 +8,21 @@ use std::{env, fs};
 const MODULES: [&str; 4] = ["db", "job", "pay", "service"];
 const SCHEMA: &str = "schema.sql";
 
-/// Each variant, and the heading of the section that has its diffs.
-const VARIANTS: [(&str, Option<&str>); 4] = [
-    ("plain", None),
-    ("recovering", Some("Blocked charges")),
-    ("tenants", Some("Tenants")),
-    ("without_tx", Some("Orders in another database")),
+/// Each variant, and the headings of the sections that have its diffs.
+const VARIANTS: [(&str, &[&str]); 5] = [
+    ("plain", &[]),
+    ("recovering", &["Blocked charges"]),
+    ("tenants", &["Tenants"]),
+    ("recovering_tenants", &["Blocked charges", "Tenants"]),
+    ("without_tx", &["Orders in another database"]),
 ];
 
 fn main() {
     let page = read("README.md");
-    for (variant, heading) in VARIANTS {
+    for (variant, headings) in VARIANTS {
         let names = MODULES.iter().map(|module| format!("{module}.rs")).chain([SCHEMA.to_owned()]);
         let mut files: BTreeMap<_, _> = names.map(|name| (name.clone(), read(&name))).collect();
-        for hunk in heading.into_iter().flat_map(|heading| hunks(&page, heading)) {
+        for hunk in headings.iter().flat_map(|heading| hunks(&page, heading)) {
             apply(hunk, &mut files);
         }
         let mut code = format!("pub(crate) const SCHEMA: &str = {:?};\n", files[SCHEMA]);

@@ -37,5 +37,6 @@ macro_rules! variant {
 
 variant!(plain);
 variant!(recovering);
+variant!(recovering_tenants);
 variant!(tenants);
 variant!(without_tx);

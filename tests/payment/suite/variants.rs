@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::shop::{Shop, paid};
-use crate::{tenants, without_tx};
+use crate::{recovering_tenants, tenants, without_tx};
 
 #[tokio::test]
 async fn tenants_that_share_an_order_id_are_charged_and_finished_separately() {
@@ -33,6 +33,26 @@ async fn tenants_that_share_an_order_id_are_charged_and_finished_separately() {
     assert_eq!(shop.texts("SELECT tenant::text FROM credits ORDER BY 1").await, ["1", "2"]);
     assert_eq!(shop.mock.mails(), ["1/a:4200", "2/a:4200"]);
     assert!(shop.pending().await.is_empty());
+}
+
+#[tokio::test]
+async fn with_tenants_recover_finds_the_charge_of_its_own_tenant() {
+    let Some(shop) = Shop::empty(recovering_tenants::SCHEMA, Duration::ZERO).await else { return };
+    shop.run("INSERT INTO orders SELECT generate_series(1, 2), 'a', 'ann@example.org', 4200").await;
+    let payments = |tenant| recovering_tenants::service::Payments {
+        tenant,
+        db: shop.db.clone(),
+        provider: shop.client(),
+        mailer: shop.client(),
+    };
+    for (tenant, card) in [(1, "lost"), (2, "dropped")] {
+        shop.on_engine(payments(tenant).pay("a", Some(card))).await.unwrap_err();
+    }
+    shop.advance("10 minutes").await;
+    for tenant in [1, 2] {
+        shop.on_engine(payments(tenant).pay("a", Some("visa"))).await.unwrap();
+        assert_eq!(shop.mock.charges(&format!("{tenant}/a")), [4200]);
+    }
 }
 
 #[tokio::test]
