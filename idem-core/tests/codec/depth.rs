@@ -78,8 +78,11 @@ fn the_deepest_json_fits_even_with_wrappers_on_each_level() {
 
 #[test]
 fn json_cannot_decode_the_last_level() {
-    let value = (0..128).fold(json!(1), |inner, _| json!([inner]));
-    assert_eq!(unreadable(Codec::Json, &value), DecodeReason::Malformed);
+    let nest = |depth, leaf| (0..depth).fold(leaf, |inner, _| json!([inner]));
+    assert_eq!(unreadable(Codec::Json, &nest(128, json!(true))), DecodeReason::Malformed);
+    // With `arbitrary_precision`, a number counts as a level, so the limit must leave room for it.
+    let deepest = nest(127, json!(1));
+    assert_eq!(Codec::Json.replayed(&deepest).unwrap(), deepest);
 }
 
 /// Otherwise, arguments that differ only below the limit would have one fingerprint.
