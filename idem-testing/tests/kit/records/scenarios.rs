@@ -122,7 +122,8 @@ async fn detached_and_spawned_calls_that_finish_after_the_scenario_are_recorded(
         timeout(SECOND, pay("detached", 1, 5 * SECOND)).await.unwrap_err();
         tokio::spawn(async {
             pay("spawned", 2, 10 * SECOND).await.unwrap();
-            for (order, cents) in [("next", 3), ("last", 4)] {
+            // Together, these pauses outlast the check's wait, which each new call must therefore restart.
+            for (order, cents) in [("next", 3), ("later", 4), ("last", 5)] {
                 sleep(Duration::from_millis(90)).await;
                 pay(order, cents, Duration::ZERO).await.unwrap();
             }
@@ -131,7 +132,7 @@ async fn detached_and_spawned_calls_that_finish_after_the_scenario_are_recorded(
     let repository = Repository::new();
     assert_fails(repository.check(true, scenario).await, ADDED);
     repository.check(false, scenario).await.unwrap();
-    assert_eq!(repository.text().matches("result").count(), 4, "{}", repository.text());
+    assert_eq!(repository.text().matches("result").count(), 5, "{}", repository.text());
     assert_eq!(Engine::current().id(), own.id());
 }
 
