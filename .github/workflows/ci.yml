@@ -15,7 +15,7 @@ env:
   # Debug information costs build time and space in the caches.
   CARGO_PROFILE_DEV_DEBUG: "false"
   # Lints and the expected compiler diagnostics depend on the version.
-  RUSTUP_TOOLCHAIN: 1.95.0
+  RUSTUP_TOOLCHAIN: 1.100.1
 
 jobs:
   xtask:
@@ -49,6 +49,20 @@ jobs:
           # Pull requests use the caches of main, so that they don't evict them.
           save-if: ${{ github.ref == 'refs/heads/main' }}
       - uses: mamba-org/setup-micromamba@v2
+      # Kafka runs on Java, the SQS emulator and the mixin on Python, and the DynamoDB emulator on Node.js.
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 25
+      - uses: stCarolas/setup-maven@v5
+        with:
+          maven-version: 3.10.3
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.15"
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
       - run: cargo xtask ${{ matrix.command }}
 
   ui:
@@ -105,7 +119,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 45
     # Debian has musl for i386, which the bundled SQLite needs.
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     env:
       CARGO_BUILD_TARGET: i686-unknown-linux-musl
       CC_i686_unknown_linux_musl: i386-linux-musl-gcc

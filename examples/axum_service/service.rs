@@ -22,7 +22,7 @@ pub(crate) const HANGING_GRAMS: u64 = 1300;
 
 /// Returns how long the shop takes to place an order or to book a courier.
 fn latency(grams: u64) -> Duration {
-    if grams == HANGING_GRAMS { Duration::from_secs(3600) } else { Duration::from_millis(100) }
+    if grams == HANGING_GRAMS { Duration::from_hours(1) } else { Duration::from_millis(100) }
 }
 
 /// What happens outside of idem.

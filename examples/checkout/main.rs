@@ -35,7 +35,7 @@ use self::postgres::Postgres;
 use self::routes::{HOLD, router};
 use self::shop::Shop;
 
-const JOB_INTERVAL: Duration = Duration::from_secs(60);
+const JOB_INTERVAL: Duration = Duration::from_mins(1);
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {

@@ -20,7 +20,7 @@ use super::error::ShopError;
 use super::payment::{Payment, Refund, RefundStatus, Status};
 
 const LATENCY: Duration = Duration::from_millis(20);
-pub(crate) const KEY_TTL: Duration = Duration::from_secs(24 * 3600);
+pub(crate) const KEY_TTL: Duration = Duration::from_hours(24);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Deserialize)]
 pub(crate) enum Endpoint {

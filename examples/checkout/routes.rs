@@ -17,7 +17,7 @@ use super::refunds::Requested;
 use super::shop::{Receipt, Shop};
 
 /// How long an unpaid order holds its stock.
-pub(crate) const HOLD: Duration = Duration::from_secs(30 * 60);
+pub(crate) const HOLD: Duration = Duration::from_mins(30);
 
 pub(crate) fn router(shop: Shop) -> Router {
     Router::new()

@@ -66,7 +66,7 @@ impl Bank {
     recover_after = "10s"
 )]
 async fn settle(bank: Arc<Bank>, day: NaiveDate) -> anyhow::Result<u64> {
-    tokio::time::timeout(Duration::from_secs(60), bank.upload(day)).await?
+    tokio::time::timeout(Duration::from_mins(1), bank.upload(day)).await?
 }
 
 /// Starts the job, retrying while it is in flight elsewhere.

@@ -14,7 +14,7 @@ impl Payments {
             if let Err(error) = self.finish_pending().await {
                 tracing::error!(?error, "cannot update the pending payments");
             }
-            sleep(Duration::from_secs(60)).await;
+            sleep(Duration::from_mins(1)).await;
         }
     }
 

@@ -21,7 +21,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use idem::Engine;
 use idem::postgres::{PostgresStore, SCHEMA};
 use sqlx::postgres::PgConnectOptions;
-use sqlx::{Executor, PgPool};
+use sqlx::{AssertSqlSafe, Executor, PgPool};
 
 use self::service::Payments;
 use self::stubs::{Mailer, Provider};
@@ -75,7 +75,7 @@ async fn scratch_database() -> Result<PgPool, Box<dyn Error>> {
     let schema = format!("payment_{}", UNIX_EPOCH.elapsed()?.as_nanos());
     let options = url.parse::<PgConnectOptions>()?.options([("search_path", &schema)]);
     let db = PgPool::connect_with(options).await?;
-    db.execute(format!("CREATE SCHEMA {schema}").as_str()).await?;
+    db.execute(AssertSqlSafe(format!("CREATE SCHEMA {schema}"))).await?;
     db.execute(SCHEMA).await?;
     db.execute(include_str!("schema.sql")).await?;
     let orders = "INSERT INTO orders (id, email, cents) VALUES

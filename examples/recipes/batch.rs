@@ -11,7 +11,7 @@ use futures_util::{StreamExt as _, stream};
     detach,      // finish even if the batch is cancelled
 )]
 async fn send_invoice(invoice: u64) -> anyhow::Result<()> {
-    let limit = std::time::Duration::from_secs(60); // fit this to your slowest item
+    let limit = std::time::Duration::from_mins(1); // fit this to your slowest item
     tokio::time::timeout(limit, deliver(invoice)).await? // your code
 }
 

@@ -9,7 +9,7 @@ use idem::{Engine, OnConflict, Policy, RedisStore, idempotent};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-const TIME_LIMIT: Duration = Duration::from_secs(600);
+const TIME_LIMIT: Duration = Duration::from_mins(10);
 const RETRY_DELAY: Duration = Duration::from_secs(30);
 /// How long a replica waits for the runs of the others.
 const WAIT: Duration = Duration::from_secs(3 * TIME_LIMIT.as_secs() + 1800);
@@ -72,7 +72,7 @@ where
     for tick in schedule.after(&local(Utc::now() - CATCH_UP)) {
         while local(Utc::now()) < tick {
             let left = (tick - local(Utc::now())).to_std().unwrap_or_default();
-            sleep(left.min(Duration::from_secs(60))).await; // the clock can change
+            sleep(left.min(Duration::from_mins(1))).await; // the clock can change
         }
         tokio::spawn(try_tick(job.clone(), tick.naive_utc()));
     }

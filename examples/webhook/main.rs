@@ -58,7 +58,7 @@ enum WebhookError {
 #[idempotent(name = "billing.invoice_paid", key = event.id, skip_all, retention = "7d", detach)]
 async fn invoice_paid(ledger: &Ledger, event: &Event) -> Result<(), WebhookError> {
     // Nothing else ends a detached call that hangs. An error is not stored, so the next delivery runs.
-    let marked = tokio::time::timeout(Duration::from_secs(60), ledger.mark_paid(event)).await;
+    let marked = tokio::time::timeout(Duration::from_mins(1), ledger.mark_paid(event)).await;
     marked.map_err(|_| WebhookError::Timeout)?
 }
 

@@ -83,13 +83,14 @@ impl Connection {
     pub(crate) fn open_quietly(&self) -> Result<Backend, Error> {
         let url = self.url.as_deref().map(str::trim).filter(|url| !url.is_empty());
         let url = url.ok_or_else(|| Exit::Usage.because("no store given: pass --url or set IDEM_URL"))?;
-        _ = rustls::crypto::ring::default_provider().install_default();
         let mut postgres = None;
         let mut assumes_prefix = false;
         let (builder, location, warnings) = if url.starts_with("postgres://") || url.starts_with("postgresql://") {
-            let (pool, location) = self.postgres(url)?;
+            let pool = self.postgres(url)?;
+            let store = PostgresStore::new(&pool);
+            let location = postgres_location(&store, &pool);
             postgres = Some(pool.connect_options());
-            (Engine::builder(PostgresStore::new(&pool)), location, Vec::new())
+            (Engine::builder(store), location, Vec::new())
         } else if let Some(path) = url.strip_prefix("sqlite:") {
             (Engine::builder(self.sqlite(path)?), url.to_owned(), Vec::new())
         } else if !url.contains(":/") {
@@ -121,7 +122,7 @@ impl Connection {
         Ok(SqliteStore::open_existing(path)?)
     }
 
-    fn postgres(&self, url: &str) -> Result<(PgPool, String), Error> {
+    fn postgres(&self, url: &str) -> Result<PgPool, Error> {
         if self.redis != RedisOptions::default() {
             let advice = "for TLS with Postgres, add sslmode and sslrootcert to the URL";
             return Err(Exit::Usage.because(format!("{ONLY_REDIS}; {advice}")));
@@ -133,14 +134,16 @@ impl Connection {
         if !url.contains("statement-cache-capacity=") {
             options = options.statement_cache_capacity(0);
         }
-        let pool = PgPoolOptions::new().connect_lazy_with(options.extra_float_digits(None));
-        let options = pool.connect_options();
-        let host = options.get_socket().map_or_else(|| options.get_host().into(), |path| path.to_string_lossy());
-        let port = options.get_port();
-        let database = options.get_database().unwrap_or(options.get_username());
-        let settings = options.get_options().map(|settings| format!(" ({settings})")).unwrap_or_default();
-        Ok((pool, format!("postgres://{host}:{port}/{database}{settings}")))
+        Ok(PgPoolOptions::new().connect_lazy_with(options.extra_float_digits(None)))
     }
+}
+
+/// Names the database of `store`, which was created from `pool`, without its credentials.
+fn postgres_location(store: &PostgresStore, pool: &PgPool) -> String {
+    let options = pool.connect_options();
+    let database = options.get_database().unwrap_or(options.get_username());
+    let settings = options.get_options().map_or_default(|settings| format!(" ({settings})"));
+    format!("postgres://{}/{database}{settings}", store.address())
 }
 
 /// Returns the warnings about a store and its `urls`. A service opts into `#insecure` when it is compiled, whereas this
@@ -201,7 +204,7 @@ impl RedisOptions {
         };
         // Only the URL of a Unix socket selects its database with a parameter.
         let database = query.split('&').find(|parameter| parameter.starts_with("db=") && address.contains("unix:/"));
-        let database = database.map(|database| format!("?{database}")).unwrap_or_default();
+        let database = database.map_or_default(|database| format!("?{database}"));
         format!("{address}{database} (prefix {})", self.prefix.as_deref().unwrap_or("idem"))
     }
 

@@ -79,7 +79,7 @@ fn diagnose(text: &str) -> (usize, String) {
     }
     // serde_json counts columns in bytes, up to and including the offending one.
     let line_start: usize = text.split_inclusive('\n').take(error.line().saturating_sub(1)).map(str::len).sum();
-    let mut at = (0..line_start + error.column()).rfind(|at| text.is_char_boundary(*at)).unwrap_or_default();
+    let mut at = text.floor_char_boundary((line_start + error.column()).saturating_sub(1));
     let mut reason = json::reason(&error);
     if reason == "trailing comma" {
         // The parser stops at the bracket, which may be on a later line.

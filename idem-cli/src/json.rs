@@ -110,6 +110,6 @@ fn is_ambiguous(value: &RawValue) -> bool {
     let hasher = RandomState::new();
     let mut fields: Vec<_> = fields.map(|(name, value)| (hasher.hash_one(name), value)).collect();
     fields.sort_unstable_by_key(|(name, _)| *name);
-    fields.windows(2).any(|pair| pair[0].0 == pair[1].0 && pair[0].1.get() != pair[1].1.get())
+    fields.array_windows().any(|[(name, value), (next_name, next)]| name == next_name && value.get() != next.get())
         || fields.into_iter().any(|(_, value)| is_ambiguous(value))
 }

@@ -96,6 +96,8 @@ enum Command {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     let cli = Cli::try_parse().unwrap_or_else(|error| exit_with_usage(error));
+    #[expect(deprecated, reason = "sqlx uses ring too, and the alternative compiles a large C library")]
+    let _ = rustls::crypto::ring::default_provider().install_default();
     let mut out = Output::new(cli.json);
     let result = Box::pin(run(cli, &mut out)).await;
     match result.and(out.flush()) {

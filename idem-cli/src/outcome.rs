@@ -71,7 +71,8 @@ fn header(line: &str) -> Result<(HeaderName, HeaderValue), Error> {
     let (name, value) =
         line.split_once(':').ok_or_else(|| Exit::Usage.because("--header: expected \"name: value\""))?;
     let name: HeaderName = name.trim().parse().map_err(|error| Error::usage("--header", error))?;
-    let value: HeaderValue = value.trim().parse().map_err(|error| Error::usage("--header", error))?;
+    // Unlike a conversion from text, this accepts characters outside ASCII, as a handler's response can have them.
+    let value = HeaderValue::from_bytes(value.trim().as_bytes()).map_err(|error| Error::usage("--header", error))?;
     // A round trip shows whether the layer would drop this header.
     let probe = KeptResponse::from(Response::builder().header(&name, &value).body("")?);
     let stored: KeptResponse = Kept::encode(&probe, Codec::Bytes)?.decode()?;

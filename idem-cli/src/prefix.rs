@@ -39,6 +39,6 @@ pub(crate) async fn require_records(backend: &Backend, operation: Option<&str>) 
             }
         }
     }
-    let of_operation = operation.map(|name| format!(" of the operation {name}")).unwrap_or_default();
+    let of_operation = operation.map_or_default(|name| format!(" of the operation {name}"));
     Err(Exit::NotFound.because(format!("the default prefix has no records{of_operation}; {REMEDY}")))
 }

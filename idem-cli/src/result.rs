@@ -73,7 +73,7 @@ impl StoredResult {
             _ => {
                 let (parts, body) = Response::<Body>::from(kept.decode::<KeptResponse>().ok()?).into_parts();
                 let body = body.collect().await.ok()?;
-                let trailers = body.trailers().map(pairs).unwrap_or_default();
+                let trailers = body.trailers().map_or_default(pairs);
                 let body = match String::from_utf8(body.to_bytes().into()) {
                     Ok(text) => Content::Text(text),
                     Err(binary) => Content::Base64(BASE64_STANDARD.encode(binary.as_bytes())),

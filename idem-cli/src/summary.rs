@@ -74,7 +74,7 @@ pub(crate) fn is_held(reading: &Reading) -> bool {
 
 /// A fencing token is the time of its claim in microseconds.
 fn started_at(fence: Fence) -> Option<String> {
-    const YEAR_10000: Duration = Duration::from_secs(253_402_300_800);
+    const YEAR_10000: Duration = Duration::from_hours(2_932_897 * 24);
     let time = Duration::from_micros(fence.get());
     (time < YEAR_10000).then(|| humantime::format_rfc3339_seconds(UNIX_EPOCH + time).to_string())
 }

@@ -353,7 +353,7 @@ impl DecodeError {
                  `#[serde(rename = \"OLD_NAME\", alias = \"{field}\")]`; use `#[serde(default)]` only for a new field"
             )
         };
-        self.missing_field.as_ref().map(advice).unwrap_or_default()
+        self.missing_field.as_ref().map_or_default(advice)
     }
 
     /// Creates the error that is returned when a record holds a stored error, but the operation does not use `keep`.

@@ -181,8 +181,8 @@ fn bounded(name: &str, rest: &[&str]) -> Arc<str> {
 
 fn push_digest(text: &mut String, digest: &blake3::Hash) {
     text.push_str(DIGEST_MARK);
-    for chunk in digest.as_bytes()[..24].chunks_exact(3) {
-        let bits = u32::from_be_bytes([0, chunk[0], chunk[1], chunk[2]]);
+    for &[first, second, third] in digest.as_bytes()[..24].as_chunks().0 {
+        let bits = u32::from_be_bytes([0, first, second, third]);
         text.extend([18, 12, 6, 0].map(|shift| char::from(ALPHABET[(bits >> shift & 0x3f) as usize])));
     }
 }

@@ -58,7 +58,7 @@ mod tests {
     use super::*;
     use crate::clock;
 
-    const START: Duration = Duration::from_secs(1_800_000_000);
+    const START: Duration = Duration::from_hours(500_000);
 
     fn on_new_thread<T: Send + 'static>(seed: Option<u64>, read: fn() -> T) -> T {
         let run = move || {

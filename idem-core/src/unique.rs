@@ -57,7 +57,7 @@ fn read_system() -> u128 {
 mod tests {
     use super::*;
 
-    const START: Duration = Duration::from_secs(1_800_000_000);
+    const START: Duration = Duration::from_hours(500_000);
     const TICK: Duration = Duration::from_nanos(1);
 
     fn used() -> Generator {

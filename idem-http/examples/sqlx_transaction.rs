@@ -16,8 +16,7 @@ use axum::routing::post;
 use idem::Engine;
 use idem::http::IdempotencyLayer;
 use idem::postgres::{PostgresStore, SCHEMA};
-use sqlx::postgres::PgPoolOptions;
-use sqlx::{Executor, PgPool, Row};
+use sqlx::PgPool;
 use tower_http::timeout::TimeoutLayer;
 
 pub(crate) type Tx = axum_sqlx_tx::Tx<sqlx::Postgres>;
@@ -33,13 +32,6 @@ pub(crate) async fn create_order(mut tx: Tx, item: String) -> Result<(StatusCode
 pub(crate) fn idempotency(engine: &Engine) -> IdempotencyLayer {
     // A real service returns the authenticated account.
     IdempotencyLayer::new(engine, |_| Some("acme")).name("orders.create").required()
-}
-
-/// The hook closes a connection that a cancelled `begin` has left inside a transaction, as on sqlx 0.8.4 to 0.8.6.
-pub(crate) fn pool_options() -> PgPoolOptions {
-    PgPoolOptions::new().after_release(|connection, _| {
-        Box::pin(async move { connection.fetch_one("SELECT now() = statement_timestamp()").await?.try_get(0) })
-    })
 }
 
 pub(crate) fn app(engine: &Engine, pool: PgPool) -> Router {
@@ -58,7 +50,7 @@ pub(crate) fn app(engine: &Engine, pool: PgPool) -> Router {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_writer(std::io::stderr).init();
-    let pool = pool_options().connect(&std::env::var("DATABASE_URL").map_err(|_| "set DATABASE_URL")?).await?;
+    let pool = PgPool::connect(&std::env::var("DATABASE_URL").map_err(|_| "set DATABASE_URL")?).await?;
     sqlx::raw_sql(SCHEMA).execute(&pool).await?;
     sqlx::raw_sql(TABLES).execute(&pool).await?;
     let engine = Engine::new(PostgresStore::new(&pool));

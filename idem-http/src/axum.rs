@@ -1,7 +1,5 @@
 //! Extractors, responses and adapters for axum.
 
-use std::convert::Infallible;
-
 use axum::body::Body;
 use axum::extract::FromRequestParts;
 use axum::response::{IntoResponse, IntoResponseParts, Response, ResponseParts};
@@ -77,9 +75,9 @@ impl<S: Sync> FromRequestParts<S> for KeyHeader {
 pub struct Replayed(pub bool);
 
 impl IntoResponseParts for Replayed {
-    type Error = Infallible;
+    type Error = !;
 
-    fn into_response_parts(self, mut response: ResponseParts) -> Result<ResponseParts, Infallible> {
+    fn into_response_parts(self, mut response: ResponseParts) -> Result<ResponseParts, !> {
         if self.0 {
             response.headers_mut().insert(REPLAYED, HeaderValue::from_static("true"));
         }

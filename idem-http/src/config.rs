@@ -141,7 +141,7 @@ impl Config {
     }
 
     pub(crate) fn comparison(&self) -> Cow<'_, Comparison> {
-        let mut comparison = self.comparison.as_deref().map(Cow::Borrowed).unwrap_or_default();
+        let mut comparison = self.comparison.as_deref().map_or_default(Cow::Borrowed);
         if self.is_webhook && matches!(comparison.content, Content::Everything) {
             comparison.to_mut().content = Content::Nothing;
         }

@@ -15,7 +15,7 @@ use crate::grpc;
 use crate::run::Reply;
 
 /// A handler that runs for this long after its client has left is probably hung.
-const HUNG_AFTER: Duration = Duration::from_secs(120);
+const HUNG_AFTER: Duration = Duration::from_mins(2);
 
 /// A request, which yields `None` if its response has gone through the relay.
 type Running<E> = BoxFuture<'static, Option<Reply<E>>>;

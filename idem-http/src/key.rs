@@ -1,11 +1,11 @@
 //! Parses the `Idempotency-Key` header.
 
-use std::borrow::Cow;
 use std::fmt;
 
 use idem_core::{IdempotencyKey, KeyWriter};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use sfv::{Parser, StringRef};
+use sfv::visitor::Ignored;
+use sfv::{BareItemFromInput, Parser};
 
 use crate::problem::Problem;
 
@@ -123,7 +123,13 @@ pub(crate) fn parse_values(values: impl IntoIterator<Item: AsRef<[u8]>>) -> Resu
 
 fn parse(value: &[u8]) -> Option<String> {
     if value.starts_with(b"\"") {
-        return Some(Parser::new(value).parse_item::<Cow<'_, StringRef>>().ok()?.as_str().to_owned());
+        let mut key = None;
+        let visit = |item: BareItemFromInput<'_>| {
+            key = item.as_string().map(|text| text.as_str().to_owned());
+            Ignored // the item's parameters
+        };
+        Parser::new(value).parse_item_with_visitor(visit).ok()?;
+        return key;
     }
     let is_allowed = |byte| matches!(byte, b'\t' | b' '..=b'~') && !matches!(byte, b',' | b'"');
     str::from_utf8(value).ok().filter(|key| key.bytes().all(is_allowed)).map(str::to_owned)
@@ -145,6 +151,16 @@ mod tests {
         }
         assert_eq!(read_all(&[r#""a \"quoted\" \\ key""#]).as_deref(), Some(r#"a "quoted" \ key"#));
         assert_eq!(read_all(&[]), None);
+    }
+
+    #[test]
+    fn parameters_of_every_type_are_validated_and_left_out() {
+        for parameters in [";a", "; a=?0;a=-1.5", ";a=t/k:n", ";a=:AQI=:", ";a=:AQI:", ";a=@1", r#";a=%"%c3%a9""#] {
+            assert_eq!(read_all(&[&format!("\"k\"{parameters}")]).as_deref(), Some("k"), "{parameters}");
+        }
+        for parameters in [";", ";A", " ;a", ";a=", ";a=1.2345", ";a=:A:", r#";a=%"%ff""#] {
+            assert_eq!(read_all(&[&format!("\"k\"{parameters}")]).as_deref(), Some(""), "{parameters}");
+        }
     }
 
     #[test]

@@ -112,6 +112,6 @@ impl HttpBody for Relayed {
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.rest.as_ref().map_or_else(|| self.length.map(SizeHint::with_exact).unwrap_or_default(), Body::size_hint)
+        self.rest.as_ref().map_or_else(|| self.length.map_or_default(SizeHint::with_exact), Body::size_hint)
     }
 }

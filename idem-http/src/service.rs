@@ -193,7 +193,7 @@ mod tests {
     /// glibc's allocator merges its free lists before it serves a block of more than 1,000 bytes, which is slow.
     #[test]
     fn the_future_of_a_request_is_a_small_allocation() {
-        let size = size(serve_with_key::<std::convert::Infallible>);
+        let size = size(serve_with_key::<!>);
         assert!(size <= 1000, "{size}");
     }
 }

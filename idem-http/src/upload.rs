@@ -21,7 +21,7 @@ use crate::problem::Problem;
 
 const MAX_BUFFERED: usize = 2 << 20;
 /// How long to wait for more data. Without a limit, a client that vanishes could leave its key in flight forever.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
+const IDLE_TIMEOUT: Duration = Duration::from_mins(5);
 /// How long the body of a request that never reached its handler is read and discarded.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 

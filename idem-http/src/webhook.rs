@@ -14,7 +14,7 @@ pub(crate) static HEADERS: [HeaderName; 2] =
     [HeaderName::from_static("webhook-id"), HeaderName::from_static("svix-id")];
 
 /// Some senders retry for more than three days, and their operators can resend a message for weeks.
-const RETENTION: Duration = Duration::from_secs(30 * 86_400);
+const RETENTION: Duration = Duration::from_hours(30 * 24);
 
 /// Returns the preset's policy, to which the layer's own policies are added.
 pub(crate) fn policy(engine: &Engine) -> Policy {

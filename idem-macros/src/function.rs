@@ -30,7 +30,7 @@ pub(crate) enum Body {
 impl Body {
     /// Returns the names that the user has written in the argument `pat`.
     pub(crate) fn names_in(&self, pat: &Pat) -> Vec<Ident> {
-        self.written(pat).map(missed::names).unwrap_or_default()
+        self.written(pat).map_or_default(missed::names)
     }
 
     /// Returns the pattern that the user has written for the argument `pat`, which `#[async_trait]` may have moved

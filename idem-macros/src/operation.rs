@@ -81,8 +81,8 @@ impl Operation {
             require_visible_arguments(&function)?;
         }
         let (bindings, mut missed) = function.take_bindings();
-        let skipped = args.skip.map(|skip| skip.value.0).unwrap_or_default();
-        let outside_tx = args.outside_tx.map(|list| list.value.0).unwrap_or_default();
+        let skipped = args.skip.map_or_default(|skip| skip.value.0);
+        let outside_tx = args.outside_tx.map_or_default(|list| list.value.0);
         // `skip` also accepts the receiver and the generic parameters.
         let is_argument = |name: &&Ident| !(has_self && *name == "self" || function.has_parameter(name));
         require_arguments(skipped.iter().filter(is_argument).chain(&outside_tx), &bindings, &missed)?;

@@ -24,7 +24,7 @@ const QUERY_CANCELED: &str = "57014";
 
 /// A sweep is due after this many calls, or at the first call after `INTERVAL`.
 const CALLS: u32 = 100;
-const INTERVAL: Duration = Duration::from_secs(60);
+const INTERVAL: Duration = Duration::from_mins(1);
 /// The pause after a sweep, as a multiple of its duration. While a snapshot is open, as during a dump, each sweep has
 /// to pass the rows that all earlier ones have deleted.
 const PAUSE: u32 = 5;

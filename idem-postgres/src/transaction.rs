@@ -40,7 +40,7 @@ macro_rules! claim {
 }
 
 // This follows the macros, which it uses.
-#[cfg(any(feature = "sqlx", feature = "sqlx-09", feature = "deadpool-postgres"))]
+#[cfg(any(feature = "sqlx", feature = "deadpool-postgres"))]
 pub(crate) mod owned;
 
 /// The claim in a caller's transaction, which also checks the schema, and whether guard `$2` is open.

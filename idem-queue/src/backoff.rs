@@ -9,9 +9,9 @@ pub(crate) struct Backoff {
 }
 
 impl Backoff {
-    pub(crate) const DEFAULT: Self = Self { initial: Duration::from_secs(1), max: Duration::from_secs(60) };
+    pub(crate) const DEFAULT: Self = Self { initial: Duration::from_secs(1), max: Duration::from_mins(1) };
     /// The longest delay that a source has to support.
-    pub(crate) const LIMIT: Duration = Duration::from_secs(3600);
+    pub(crate) const LIMIT: Duration = Duration::from_hours(1);
 
     pub(crate) fn delay(self, earlier_retries: u32) -> Duration {
         jitter(self.initial.saturating_mul(2_u32.saturating_pow(earlier_retries)).min(self.max))

@@ -108,9 +108,7 @@ impl Reason {
 
     pub(crate) fn new(code: &'static str, detail: impl fmt::Display, error: Option<&Error>) -> Self {
         let mut detail = detail.to_string();
-        if let Some(end) = (0..=MAX_DETAIL_BYTES).rfind(|end| detail.is_char_boundary(*end)) {
-            detail.truncate(end);
-        }
+        detail.truncate(detail.floor_char_boundary(MAX_DETAIL_BYTES));
         Self { code, detail, may_have_run: true, error: error.cloned() }
     }
 

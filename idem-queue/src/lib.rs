@@ -10,7 +10,6 @@
 //! | `rdkafka` | `Kafka` and `KafkaPublisher` |
 //! | `redis-streams` | `RedisStreams`, `RedisStreamsPublisher` and `redis_connector` |
 //! | `outbox` | The `outbox` module, which publishes messages that were enqueued in a Postgres transaction |
-//! | `outbox-sqlx-09` | `outbox::sqlx_09`, which is the same for sqlx 0.9 instead of 0.8 |
 //!
 //! The manual's page on queues has a complete consumer. The documentation of each adapter covers its broker's setup,
 //! limits and failure modes. For another broker, implement [`Source`]. If something else owns the loop, as on AWS
@@ -30,7 +29,7 @@ mod history;
 #[cfg(feature = "rdkafka")]
 mod kafka;
 mod message;
-#[cfg(any(feature = "outbox", feature = "outbox-sqlx-09"))]
+#[cfg(feature = "outbox")]
 pub mod outbox;
 #[cfg(feature = "lapin")]
 mod rabbitmq;

@@ -1,18 +1,8 @@
 //! A transactional outbox for Postgres.
 //!
-//! `enqueue` inserts a message in the caller's transaction, so the message exists only if that transaction commits. A
-//! `Relay` then publishes it at least once, always with the same id, which consumers use as the idempotency key. Apply
+//! [`enqueue`] inserts a message in the caller's transaction, so the message exists only if that transaction commits. A
+//! [`Relay`] then publishes it at least once, always with the same id, which consumers use as the idempotency key. Apply
 //! [`SCHEMA`] first. It requires Postgres 13 or later.
-//!
-//! # Versions of sqlx
-//!
-//! | Driver | Feature | Module of `enqueue` and `Relay` |
-//! |---|---|---|
-//! | sqlx 0.8 | `outbox` | `outbox` |
-//! | sqlx 0.9 | `outbox-sqlx-09` | `outbox::sqlx_09` |
-//!
-//! Both can share a build and a table, and either relay publishes the rows of both with any
-//! [`Publisher`](crate::Publisher).
 //!
 //! # Ordering
 //!
@@ -40,8 +30,17 @@
 //! INSERT INTO idem_outbox (destination, payload) VALUES ($1, convert_to($2, 'UTF8'))
 //! ```
 
-#[cfg(feature = "outbox")]
-pub use sqlx_08::{Relay, enqueue};
+mod age;
+mod checkout;
+mod insert;
+mod migrations;
+mod plan;
+mod publish;
+mod relay;
+mod rows;
+
+pub use insert::enqueue;
+pub use relay::Relay;
 
 /// The SQL script that creates the `idem_outbox` table.
 ///
@@ -55,52 +54,3 @@ pub use sqlx_08::{Relay, enqueue};
 ///
 /// If a logical publication will include the table, as one `FOR ALL TABLES` does, create it on the subscribers first.
 pub const SCHEMA: &str = include_str!("../outbox.sql");
-
-/// The relay's module path names the sqlx version, and a log filter should not depend on that.
-const LOG_TARGET: &str = "idem_queue::outbox::relay";
-
-// The files in `outbox/` are compiled once per sqlx version, which they import as `driver`.
-#[cfg(feature = "outbox")]
-#[path = "outbox"]
-mod sqlx_08 {
-    use ::sqlx as driver;
-
-    mod age;
-    mod checkout;
-    mod insert;
-    mod migrations;
-    mod plan;
-    mod publish;
-    mod relay;
-    mod rows;
-
-    pub use insert::enqueue;
-    pub use relay::Relay;
-}
-
-/// The [outbox](crate::outbox) for sqlx 0.9, which requires Rust 1.94.
-///
-/// The examples apply to this module if you import it as `outbox`:
-///
-/// ```
-/// use idem::queue::outbox::sqlx_09 as outbox;
-/// ```
-#[cfg(feature = "outbox-sqlx-09")]
-#[path = "outbox"]
-#[allow(clippy::duplicate_mod, reason = "one copy per sqlx version")]
-pub mod sqlx_09 {
-    use ::sqlx_09 as driver;
-
-    mod age;
-    mod checkout;
-    mod insert;
-    mod migrations;
-    mod plan;
-    mod publish;
-    mod relay;
-    mod rows;
-
-    pub use super::SCHEMA;
-    pub use insert::enqueue;
-    pub use relay::Relay;
-}

@@ -14,8 +14,8 @@ use crate::history::History;
 const MIN_CONFLICT_DELAY: Duration = Duration::from_millis(100);
 
 const DEFAULT_MAX_FAILURES: u32 = 10;
-const DEFAULT_MAX_AGE: Duration = Duration::from_secs(3600);
-const DEFAULT_MIN_AGE: Duration = Duration::from_secs(15 * 60);
+const DEFAULT_MAX_AGE: Duration = Duration::from_hours(1);
+const DEFAULT_MIN_AGE: Duration = Duration::from_mins(15);
 
 /// Maps the result of a handler with error type `E` to a [`Disposition`].
 ///
@@ -230,7 +230,7 @@ impl<E> Rules<E> {
     ///     .transient(|error| error.status == 429)
     ///     .retry_after(|error| error.retry_after);
     ///
-    /// let delay = Duration::from_secs(120);
+    /// let delay = Duration::from_mins(2);
     /// let result: Result<(), _> = Err(ApiError { status: 429, retry_after: Some(delay) });
     /// assert_eq!(rules.decide(&result, &mut History::default()), Disposition::Retry(delay));
     /// ```

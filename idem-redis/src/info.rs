@@ -100,7 +100,7 @@ impl Info {
     pub(crate) fn from_hello(reply: Value) -> Self {
         let mut fields: HashMap<String, Value> = redis::from_redis_value(reply).unwrap_or_default();
         let [server, version, mode, role] =
-            ["server", "version", "mode", "role"].map(|name| fields.remove(name).map(text).unwrap_or_default());
+            ["server", "version", "mode", "role"].map(|name| fields.remove(name).map_or_default(text));
         Self(format!("{server}_version:{version}\nredis_mode:{mode}\nrole:{role}"))
     }
 

@@ -67,7 +67,7 @@ impl Keyspace {
 
     /// Returns a `SCAN` pattern that matches the keys of the operation `name`, or of all operations.
     pub(crate) fn pattern(&self, name: Option<&str>) -> String {
-        let key_prefix = [&self.prefix[..], TAG_START, &name.map(Identity::prefix_of).unwrap_or_default()].concat();
+        let key_prefix = [&self.prefix[..], TAG_START, &name.map_or_default(Identity::prefix_of)].concat();
         let mut pattern = String::with_capacity(key_prefix.len() + 1);
         for c in key_prefix.chars() {
             if "*?[]\\".contains(c) {

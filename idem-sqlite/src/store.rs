@@ -69,7 +69,7 @@ const READY_WAIT: Duration = Duration::from_secs(9);
 ///
 /// If a tool such as Litestream needs the mode, stop the service after its first start, and run
 /// `PRAGMA journal_mode = WAL` on the file. Repeat that after a restore. Erased results then stay in `idem.db-wal`
-/// until they are overwritten. SQLite before 3.51.3 (rusqlite 0.39) also has a rare bug that can corrupt a file in this
+/// until they are overwritten. SQLite before 3.51.3 also has a rare bug that can corrupt a file in this
 /// mode, so `Engine::preflight` warns about it.
 ///
 /// # Linking
@@ -80,8 +80,6 @@ const READY_WAIT: Duration = Duration::from_secs(9);
 ///   upgrade it first.
 /// - A recent rusqlite needs a recent library, such as 3.45.3 for rusqlite 0.44. If linking with `sqlite-system` fails
 ///   for an undefined `sqlite3_` symbol, run `cargo update rusqlite --precise 0.40.2`, which needs 3.34.1.
-/// - rusqlite 0.41 and later need Rust 1.89. On 1.88, run `cargo update rusqlite --precise 0.40.2` if cargo has
-///   selected one of them.
 #[derive(Debug)]
 pub struct SqliteStore {
     path: PathBuf,
@@ -216,7 +214,7 @@ impl Store for SqliteStore {
         // This does not depend on our own version, because any process that shares the file may have an older one.
         if self.worker.run_within(READY_WAIT, |table| table.uses_wal()).await? {
             preflight.warn(
-                "the file is in WAL mode, so every program that opens it needs SQLite 3.51.3 (rusqlite 0.39) or later; \
+                "the file is in WAL mode, so every program that opens it needs SQLite 3.51.3 or later; \
                  earlier versions can corrupt it",
             );
         }

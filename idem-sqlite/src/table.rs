@@ -147,7 +147,7 @@ impl<'a> Table<'a> {
 
     pub(crate) fn page(&mut self, request: &List) -> Result<Page, SqliteError> {
         let now = now();
-        let prefix = request.name.as_deref().map(Identity::prefix_of).unwrap_or_default();
+        let prefix = request.name.as_deref().map_or_default(Identity::prefix_of);
         let after = request.from.map_or(0, |Cursor(id)| i64::try_from(id).unwrap_or(i64::MAX));
         let mut statement = self.connection.prepare_cached(LIST).map_err(SqliteError::from_driver)?;
         let rows = statement.query_map([after], |row| Ok((Entry::from_row(row)?, row.get::<_, String>(3)?)));

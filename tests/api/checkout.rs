@@ -118,7 +118,7 @@ async fn check_on(engine: impl Fn() -> Engine) {
 
 fn engine_on(store: impl idem::store::Store) -> Engine {
     let policy = Policy::new().lease(Duration::from_secs(2));
-    Engine::builder(store).policy(policy).store_timeout(Duration::from_secs(60)).build().expect("a valid policy")
+    Engine::builder(store).policy(policy).store_timeout(Duration::from_mins(1)).build().expect("a valid policy")
 }
 
 #[tokio::test]
@@ -154,6 +154,6 @@ async fn a_consumer_submits_a_declined_card_once_and_outlasts_an_unreachable_pro
     let handler = json(|order: Order| payments.pay(order));
     let consuming = Consumer::new(source.await.unwrap()).rules(payments::rules()).run(handler, is_dead_lettered);
     let consuming = idem::with_engine(Engine::in_memory(), Box::pin(consuming));
-    tokio::time::timeout(Duration::from_secs(60), consuming).await.unwrap().unwrap();
+    tokio::time::timeout(Duration::from_mins(1), consuming).await.unwrap().unwrap();
     assert_eq!((payments.provider.requests(), payments.provider.charges()), (2, 0));
 }

@@ -56,7 +56,7 @@ fn each_test_cited_in_the_verification_page_exists() {
         })
     };
     let named: Vec<&str> = text.split('`').filter(is_name).collect();
-    assert!(!named.is_empty());
+    assert_ne!(named, [""; 0]);
     let missing: Vec<&&str> = named.iter().filter(|name| !tests.contains(**name)).collect();
     assert!(missing.is_empty(), "no such test: {missing:#?}");
 }

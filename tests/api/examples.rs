@@ -4,7 +4,6 @@
 #[cfg(feature = "axum")]
 mod axum_timeouts;
 
-use std::path::PathBuf;
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 
@@ -30,11 +29,7 @@ fn printed_with(example: &str, variable: &str, url: Option<String>) -> String {
 /// Returns a command that reaches no server unless the test names one.
 #[track_caller]
 fn command(example: &str) -> Command {
-    let test = std::env::current_exe().expect("a test knows its own path");
-    let profile = test.ancestors().nth(2).expect("tests are built in <profile>/deps");
-    let path: PathBuf = profile.join("examples").join(example);
-    assert!(path.exists(), "{} is missing: run `cargo build --example {example}` first", path.display());
-    let mut command = Command::new(path);
+    let mut command = Command::new(test_support::target::example(example));
     command.env_remove("REDIS_URL").env_remove("CHECKOUT_DATABASE_URL");
     command
 }
@@ -176,7 +171,7 @@ async fn the_redis_consumer_handles_a_large_entry_on_a_slow_link() {
     let mut command = tokio::process::Command::from(command("redis_consumer"));
     let mut consumer = command.env("REDIS_URL", proxy.url()).stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
     let mut lines = BufReader::new(consumer.stdout.take().unwrap()).lines();
-    let line = tokio::time::timeout(Duration::from_secs(60), lines.next_line()).await.expect("a receipt");
+    let line = tokio::time::timeout(Duration::from_mins(1), lines.next_line()).await.expect("a receipt");
     assert_eq!(line.unwrap().unwrap(), "mailing a receipt for 4200 cents");
 }
 

@@ -33,7 +33,7 @@ async fn mails_after_four_tries<T>(job: impl AsyncFn() -> T) -> u32 {
     let engine = idem::Engine::in_memory();
     for _ in 0..4 {
         idem::with_engine(engine.clone(), job()).await;
-        sleep(Duration::from_secs(60)).await;
+        sleep(Duration::from_mins(1)).await;
     }
     SENT.take()
 }

@@ -167,7 +167,7 @@ async fn detached_calls_that_fail_without_a_caller_are_reported_once_a_minute() 
     for (orders, expected) in [([2, 4], 0), ([3, 5], 1), ([7, 9], 2)] {
         let calls = join_all(orders.map(|order| fails_if_odd(engine.clone(), order)));
         timeout(Duration::from_secs(1), calls).await.unwrap_err();
-        sleep(Duration::from_secs(60)).await;
+        sleep(Duration::from_mins(1)).await;
         assert_eq!(warnings(), expected, "{}", log.text());
     }
 }
@@ -192,7 +192,7 @@ async fn requests_that_fail_without_a_client_are_reported_once_a_minute() {
             let sending = app.clone().oneshot(request.body(status.to_string()).unwrap());
             timeout(Duration::from_secs(1), sending).await.unwrap_err();
         }
-        sleep(Duration::from_secs(60)).await;
+        sleep(Duration::from_mins(1)).await;
         assert_eq!(warnings(), expected);
     }
 }
@@ -208,7 +208,7 @@ async fn calls_that_a_shutdown_refuses_are_reported_once_a_minute() {
             engine.operation("late").key(&key).run(async |_| Ok::<_, Error>(())).await.unwrap_err();
         }
         assert_eq!(warnings(), expected);
-        sleep(Duration::from_secs(60)).await;
+        sleep(Duration::from_mins(1)).await;
     }
 }
 
@@ -247,7 +247,7 @@ async fn a_missing_schema_or_grant_on_postgres_logs_its_remedy() {
     server.psql("CREATE ROLE app LOGIN; ALTER ROLE app SET search_path = shop").unwrap();
     let pool = sqlx::PgPool::connect_lazy(&server.url().replace("postgres@", "app@")).unwrap();
     let store = idem::postgres::PostgresStore::new(&pool);
-    let engine = Engine::builder(store).store_timeout(Duration::from_secs(60)).build().unwrap();
+    let engine = Engine::builder(store).store_timeout(Duration::from_mins(1)).build().unwrap();
 
     // Postgres skips a schema that the role may not use, so the table seems to be missing.
     let warning = config_warning(&engine, "pay").await;
@@ -267,7 +267,7 @@ async fn a_deleted_sqlite_file_logs_its_remedy() {
     let dir = tempfile::TempDir::new().unwrap();
     let path = dir.path().join("idem.db");
     let store = idem::SqliteStore::open(&path).unwrap();
-    let engine = Engine::builder(store).store_timeout(Duration::from_secs(60)).build().unwrap();
+    let engine = Engine::builder(store).store_timeout(Duration::from_mins(1)).build().unwrap();
     std::fs::remove_file(&path).unwrap();
     let warning = config_warning(&engine, "pay").await;
     assert!(warning.contains("deleted or replaced"), "{warning}");

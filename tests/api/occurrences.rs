@@ -74,7 +74,7 @@ async fn an_alert_that_fires_again_pages_only_with_the_time_of_the_change() {
 
 #[tokio::test(start_paused = true)]
 async fn each_reminder_of_two_alertmanagers_pages_once_only_with_half_the_interval() {
-    const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
+    const REPEAT_INTERVAL: Duration = Duration::from_mins(1);
 
     #[idempotent(key = (alert, status, changed_at), skip_all, retention = "30s")]
     async fn briefly(pages: &mut u32, alert: &str, status: &str, changed_at: u64) -> Result<(), Error> {

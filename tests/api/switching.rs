@@ -10,7 +10,7 @@ use anyhow::{Result, bail};
 use idem::{Engine, idempotent};
 use tokio::time::{Instant, sleep};
 
-const OLD_RETENTION: Duration = Duration::from_secs(3600);
+const OLD_RETENTION: Duration = Duration::from_hours(1);
 const BODY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy)]

@@ -18,7 +18,7 @@ use test_support::RedisServer;
 use tokio::sync::Notify;
 use tracing_subscriber::layer::SubscriberExt as _;
 
-const POLICY: Policy = Policy::new().lease(Duration::from_secs(3600));
+const POLICY: Policy = Policy::new().lease(Duration::from_hours(1));
 const ENDINGS: [&str; 8] = ["ok", "decline", "fail", "reject", "timeout", "hang", "hang expire", "hang expire refuse"];
 
 /// Returns histories of one key, as lists of steps, that end in every state with every origin.

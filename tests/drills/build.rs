@@ -25,8 +25,8 @@ fn main() {
     write("nightly_job", between(&read("nightly_job/main.rs"), "#[idempotent(", "/// Simulates"));
 
     let job = read("scheduled_job/job.rs");
-    let slow = replace(&job, &[("Duration::from_secs(600)", "Duration::from_secs(7200)")]);
-    let slow_items = replace(&read("recipes/batch.rs"), &[("from_secs(60)", "from_secs(300)")]);
+    let slow = replace(&job, &[("Duration::from_mins(10)", "Duration::from_hours(2)")]);
+    let slow_items = replace(&read("recipes/batch.rs"), &[("from_mins(1)", "from_mins(5)")]);
     let variant = |body, file| replace(&job, &[(JOB_BODY, body)]) + &read(&format!("scheduled_job/variants/{file}"));
     let around_batch = variant("send_invoices(tick).await", "batch.rs") + &slow_items;
     let exclusive = variant("exclusively(\"reports\", || send_report(tick)).await", "exclusive.rs");

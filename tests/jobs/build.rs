@@ -10,7 +10,7 @@ const FOLLOW: &str = "tokio::spawn(follow(\"0 30 2 * * *\".parse()?, Utc, report
 /// The changes for a job that runs every two seconds, and never overlaps.
 const FREQUENT: [(&str, &str); 5] = [
     (SCHEDULE, "\"*/2 * * * * *\""),
-    ("Duration::from_secs(600)", "Duration::from_secs(30)"),
+    ("Duration::from_mins(10)", "Duration::from_secs(30)"),
     ("RETRY_DELAY: Duration = Duration::from_secs(30)", "RETRY_DELAY: Duration = Duration::from_secs(2)"),
     ("WAIT.saturating_add(TIME_LIMIT)", "Duration::from_secs(35)"),
     ("limited(send_report(tick))", "exclusively(\"reports\", || send_report(tick))"),

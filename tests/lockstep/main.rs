@@ -22,7 +22,7 @@ use idem::store::Store;
 use idem::store::conformance::Intent;
 use proptest::prelude::*;
 use proptest::test_runner::{RngSeed, TestRunner};
-use sqlx::PgPool;
+use sqlx::{AssertSqlSafe, PgPool};
 use test_support::{Cluster, Postgres, RedisServer};
 use tokio::runtime::{Builder, Runtime};
 
@@ -63,7 +63,7 @@ fn postgres_in_lockstep(schema: &str) {
     let Some(server) = Postgres::start_or_skip(&[]) else { return };
     let runtime = Runtime::new().expect("a runtime");
     let pool = runtime.block_on(PgPool::connect(&server.url())).expect("a connection");
-    runtime.block_on(sqlx::raw_sql(schema).execute(&pool)).expect("valid SQL");
+    runtime.block_on(sqlx::raw_sql(AssertSqlSafe(schema)).execute(&pool)).expect("valid SQL");
     let store = runtime.block_on(async { PostgresStore::new(&pool) });
     let row_of = |identity: &str| PostgresRow { runtime: &runtime, pool: &pool, identity: identity.to_owned() };
     // Each step takes several statements.

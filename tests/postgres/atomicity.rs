@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use idem::call::Call;
 use idem::{Engine, ErrorKind};
-use sqlx::{Connection, Executor, PgConnection};
+use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection};
 
 use crate::support::{BoxError, Db, capture, engine, insert, ship_in};
 
@@ -16,7 +16,7 @@ fn call(order: &str) -> Call {
 async fn pay_then(tx: &mut PgConnection, order: &str, sql: &str) -> Result<(), BoxError> {
     let body = async |tx: &mut PgConnection, _| {
         insert(tx, order).await?;
-        tx.execute(sql).await?;
+        tx.execute(AssertSqlSafe(sql)).await?;
         Ok(())
     };
     call(order).run_in(tx, body).await
@@ -134,7 +134,7 @@ async fn engine_wide_defaults_do_not_reject_a_transaction() {
     let Some(db) = Db::start(&[]).await else { return };
     let policy = idem::Policy::new()
         .max_attempts(5.try_into().unwrap())
-        .on_conflict(idem::OnConflict::Wait(Duration::from_secs(3600)))
+        .on_conflict(idem::OnConflict::Wait(Duration::from_hours(1)))
         .on_crash(idem::OnCrash::Recover);
     let engine = Engine::builder(idem::MemoryStore::new()).policy(policy).build().unwrap();
     let mut first = db.pool.begin().await.unwrap();

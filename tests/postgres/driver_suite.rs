@@ -70,7 +70,7 @@ macro_rules! waiting_test {
                 let setting = format!("default_transaction_isolation={level}");
                 let Some(server) = test_support::Postgres::start_or_skip(&[&setting]) else { return };
                 server.psql(idem::postgres::SCHEMA).unwrap();
-                let policy = Policy::inherit().on_conflict(OnConflict::Wait(Duration::from_secs(60)));
+                let policy = Policy::inherit().on_conflict(OnConflict::Wait(Duration::from_mins(1)));
                 let operation = Engine::transactions_only().build().unwrap().operation("book").policy(policy);
                 let mut first = $connect(&server.url()).await;
                 let mut second = $connect(&server.url()).await;

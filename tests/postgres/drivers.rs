@@ -1,12 +1,12 @@
-//! The built-in drivers. `tests/orm` covers those that need a newer compiler.
+//! The built-in drivers.
 
 use idem::{ErrorKind, Outcome, idempotent};
-use sqlx::{Connection, PgConnection};
+use sqlx::{Connection, PgConnection, PgTransaction};
 use test_support::cancel_after;
 use tokio_postgres::{Client, NoTls, Transaction};
 
 use crate::driver_suite::{atomicity_test, round_trips_test, waiting_test};
-use crate::support::{BoxError, Db, PgTransaction, insert};
+use crate::support::{BoxError, Db, insert};
 
 #[derive(Debug, thiserror::Error)]
 enum PayError {

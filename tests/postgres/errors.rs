@@ -205,11 +205,19 @@ async fn a_refused_connection_names_postgres_and_the_address() {
 }
 
 #[tokio::test]
+async fn an_error_names_the_hostaddr_that_overrides_the_host() {
+    let port = test_support::free_port().unwrap();
+    let engine = engine(&pool(&format!("postgres://app@localhost:{port}/shop?hostaddr=127.0.0.1")));
+    let error = engine.ready().await.unwrap_err().to_string();
+    assert!(error.starts_with(&format!("cannot connect to Postgres at 127.0.0.1:{port}: ")), "{error}");
+}
+
+#[tokio::test]
 async fn a_deferred_constraint_counts_like_an_error_of_the_body() {
     let Some(db) = Db::start(&[]).await else { return };
     db.run("CREATE TABLE seats (number int UNIQUE INITIALLY DEFERRED)").await;
     let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
-    let _recording = metrics_025::set_default_local_recorder(&recorder);
+    let _recording = metrics::set_default_local_recorder(&recorder);
     let call = Engine::in_memory().operation("seats.book").key("1");
     let booking = call.run_on(&db.pool, async |tx, _| {
         sqlx::query("INSERT INTO seats VALUES (1), (1)").execute(tx).await.unwrap();

@@ -108,7 +108,7 @@ async fn a_provider_key_is_read_without_looking_for_locks() {
 async fn a_request_about_a_provider_key_waits_twice_as_long_as_a_claim_behind_running_calls() {
     // This server accepts connections and never replies.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let options = PgPoolOptions::new().max_connections(3).acquire_timeout(Duration::from_secs(3600));
+    let options = PgPoolOptions::new().max_connections(3).acquire_timeout(Duration::from_hours(1));
     let pool = options.connect_lazy(&url(silent.local_addr().unwrap().port())).unwrap();
     let mut store = PostgresStore::with_pool(pool).unwrap();
     store.set_timeout(Duration::from_secs(10));

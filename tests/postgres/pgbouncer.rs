@@ -81,7 +81,6 @@ async fn a_restart_and_reconnect_replace_the_statements_whose_result_a_migration
 }
 
 #[tokio::test]
-#[cfg_attr(old_clients, ignore = "sqlx leaves uncached statements on the server before 0.8.6")]
 async fn calls_work_through_pgbouncer_without_a_statement_cache() {
     let Some(db) = Db::start(&[]).await else { return };
     let Some(bouncer) = PgBouncer::start_or_skip(&db.server) else { return };
@@ -109,7 +108,6 @@ async fn calls_work_through_pgbouncer_without_a_statement_cache() {
 }
 
 #[tokio::test]
-#[cfg_attr(old_clients, ignore = "sqlx leaves uncached statements on the server before 0.8.6")]
 async fn calls_leave_no_session_state_behind() {
     let Some(db) = Db::start(&[]).await else { return };
     let Some(bouncer) = PgBouncer::start_or_skip(&db.server) else { return };

@@ -1,7 +1,7 @@
 //! Calls that begin and commit their own transaction on a pool.
 
 mod attribute;
-mod hook;
+mod begin;
 mod neighbors;
 #[cfg(feature = "deadpool-postgres")]
 mod on_deadpool;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use idem::postgres::PostgresStore;
 use idem::{Engine, Error, Outcome, idempotent};
 use sqlx::postgres::PgPoolOptions;
-use sqlx::{PgConnection, PgPool};
+use sqlx::{AssertSqlSafe, PgConnection, PgPool};
 use test_support::Postgres;
 
 pub(crate) const FIRST_SCHEMA: &str = include_str!("../compat/fixtures/70c77ef/schema.sql");
@@ -15,9 +15,6 @@ pub(crate) const PREVIOUS_SCHEMA: &str = include_str!("../compat/fixtures/8e63ea
 
 /// A limit that only a hang exceeds.
 pub(crate) const LIMIT: Duration = Duration::from_secs(20);
-
-/// sqlx has this alias only from 0.8.3 on.
-pub(crate) type PgTransaction<'c> = sqlx::Transaction<'c, sqlx::Postgres>;
 
 pub(crate) type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -57,11 +54,11 @@ impl Db {
     }
 
     pub(crate) async fn run(&self, statements: &str) {
-        sqlx::raw_sql(statements).execute(&self.pool).await.expect("valid SQL");
+        sqlx::raw_sql(AssertSqlSafe(statements)).execute(&self.pool).await.expect("valid SQL");
     }
 
     pub(crate) async fn number(&self, query: &str) -> i64 {
-        sqlx::query_scalar(query).fetch_one(&self.pool).await.expect("a number")
+        sqlx::query_scalar(AssertSqlSafe(query)).fetch_one(&self.pool).await.expect("a number")
     }
 
     /// Replaces idem's schema with schema 1.
@@ -72,7 +69,7 @@ impl Db {
     }
 
     pub(crate) async fn count(&self, what: &str) -> i64 {
-        sqlx::query_scalar(&format!("SELECT count({what}) FROM payments"))
+        sqlx::query_scalar(AssertSqlSafe(format!("SELECT count({what}) FROM payments")))
             .fetch_one(&self.pool)
             .await
             .expect("a number")
@@ -123,7 +120,10 @@ pub(crate) async fn ship_in(engine: &Engine, tx: &mut PgConnection, order: &str)
 }
 
 pub(crate) async fn set_isolation(tx: &mut PgConnection, level: &str) {
-    sqlx::raw_sql(&format!("SET TRANSACTION ISOLATION LEVEL {level}")).execute(tx).await.expect("a valid level");
+    sqlx::raw_sql(AssertSqlSafe(format!("SET TRANSACTION ISOLATION LEVEL {level}")))
+        .execute(tx)
+        .await
+        .expect("a valid level");
 }
 
 pub(crate) async fn insert(tx: &mut PgConnection, order: &str) -> sqlx::Result<()> {

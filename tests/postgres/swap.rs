@@ -1,7 +1,7 @@
 //! `idem_swap` behaves like the statement that it had in schema 2, which earlier releases rely on.
 
 use sqlx::error::DatabaseError;
-use sqlx::{Executor, PgConnection};
+use sqlx::{AssertSqlSafe, Executor, PgConnection};
 
 use crate::support::{Db, SECOND_SCHEMA};
 
@@ -13,7 +13,7 @@ const ROWS: &str = "INSERT INTO idem_records
 
 /// Sends an identity, an expected row, an action and a record, with a TTL of five hours. Fails with the SQLSTATE.
 async fn swap(connection: &mut PgConnection, sql: &str, request: [&[u8]; 4]) -> Result<Vec<u8>, String> {
-    let query = request.into_iter().fold(sqlx::query_scalar(sql), sqlx::query::QueryScalar::bind);
+    let query = request.into_iter().fold(sqlx::query_scalar(AssertSqlSafe(sql)), sqlx::query::QueryScalar::bind);
     let reply = query.bind(b"18000000".as_slice()).fetch_one(connection).await;
     reply.map_err(|error| error.as_database_error().and_then(DatabaseError::code).expect("a SQLSTATE").into_owned())
 }
@@ -74,7 +74,7 @@ async fn every_request_fails_wherever_a_write_would() {
     for (obstacle, sqlstate) in denials.into_iter().chain([("SET TRANSACTION READ ONLY".to_owned(), "25006")]) {
         for (key, action) in ["absent", "live"].into_iter().flat_map(|key| ACTIONS.map(|action| (key, action))) {
             let mut tx = db.pool.begin().await.unwrap();
-            tx.execute(obstacle.as_str()).await.unwrap();
+            tx.execute(AssertSqlSafe(obstacle.as_str())).await.unwrap();
             let reply = swap(&mut tx, FUNCTION, [key, "", action, "new"].map(str::as_bytes)).await;
             assert_eq!(reply, Err(sqlstate.to_owned()), "{action} {key}: {obstacle}");
             tx.rollback().await.unwrap();

@@ -65,7 +65,10 @@ async fn a_missing_routine_that_cannot_be_installed_is_an_error() {
     let Some(db) = Db::start(&[]).await else { return };
     use_second_schema(&db).await;
     db.run("CREATE ROLE app; DROP ROUTINE idem_sweep").await;
-    let error = sqlx::raw_sql(&format!("SET LOCAL ROLE app; {SCHEMA}")).execute(&db.pool).await.unwrap_err();
+    let error = sqlx::raw_sql(sqlx::AssertSqlSafe(format!("SET LOCAL ROLE app; {SCHEMA}")))
+        .execute(&db.pool)
+        .await
+        .unwrap_err();
     assert_eq!(error.as_database_error().unwrap().code().unwrap(), "42501");
 }
 

@@ -7,11 +7,11 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use idem::postgres::{PostgresError, PostgresStore};
 use idem::{Engine, Error, ErrorKind, Fallback, OnConflict, Outcome, Policy};
-use sqlx::PgConnection;
+use sqlx::{PgConnection, PgTransaction};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use crate::support::{Db, LIMIT, PgTransaction, engine, insert, set_isolation, ship, ship_in};
+use crate::support::{Db, LIMIT, engine, insert, set_isolation, ship, ship_in};
 
 const BRIEFLY: Duration = Duration::from_millis(200);
 

@@ -22,7 +22,7 @@ async fn ten_thousand_leases_are_renewed_by_one_renewer_and_none_is_lost() {
     let counts = Counts::of(&recorder);
     let _guard = ::metrics::set_default_local_recorder(&recorder);
     let server = server();
-    let policy = Policy::new().lease(lease).retention(Duration::from_secs(600));
+    let policy = Policy::new().lease(lease).retention(Duration::from_mins(10));
     let engine = builder_at(&server.url(), true).policy(policy).store_timeout(Duration::from_secs(30)).build().unwrap();
     warm(&engine).await;
     drop(counts.take());

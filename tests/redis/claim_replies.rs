@@ -113,7 +113,7 @@ async fn no_body_begins_with_less_than_a_third_of_its_lease() {
 #[tokio::test]
 async fn retry_after_never_exceeds_the_callers_own_lease() {
     let server = server();
-    let a = engine_with(&server, Policy::new().lease(Duration::from_secs(60)));
+    let a = engine_with(&server, Policy::new().lease(Duration::from_mins(1)));
     let b = engine_with(&server, short());
     let wait = async || {
         let error = job(&b).run(async |_| Ok::<_, Error>(2)).await.expect_err("in flight");
@@ -195,7 +195,7 @@ async fn a_claim_is_retried_with_the_same_token_until_it_gets_a_reply() {
 #[tokio::test]
 async fn a_call_that_is_dropped_before_its_body_began_frees_its_key_at_once() {
     let server = server();
-    let lease = Duration::from_secs(60);
+    let lease = Duration::from_mins(1);
     let a = Proxied::new(&server, short().lease(lease));
     connected(&a).await;
     a.proxy.hold(Direction::ToClient, true);

@@ -70,8 +70,8 @@ async fn five_hundred_duplicates_in_one_process_send_two_commands_and_later_ones
     let server = server();
     let complete = server.completion_command();
     let store = RedisStore::from_url(&server.url()).expect("a URL");
-    let store = CachedStore::new(store, 1 << 20, Duration::from_secs(60));
-    let policy = Policy::new().on_conflict(OnConflict::Wait(Duration::from_secs(60)));
+    let store = CachedStore::new(store, 1 << 20, Duration::from_mins(1));
+    let policy = Policy::new().on_conflict(OnConflict::Wait(Duration::from_mins(1)));
     let engine = patient(store).policy(policy).build().expect("a valid policy");
     let runs = Runs::default();
     let operation = |key, arguments| engine.operation("count").key(key).fingerprint(&arguments);

@@ -59,7 +59,7 @@ async fn the_administrative_api_survives_killed_connections() {
     warm(&engine).await;
     for _ in 0..3 {
         kill_connections(&server);
-        assert!(engine.unresolved("scenario", Duration::ZERO).await.expect("a list").is_empty());
+        assert_eq!(engine.unresolved("scenario", Duration::ZERO).await.expect("a list"), []);
         server.command(&["DEL", "idem:{warm::k}"]).expect("DEL");
         warm(&engine).await;
     }

@@ -14,7 +14,7 @@ use crate::lease_support::{
 use crate::support::{LEASE, Runs, engine, engine_with, keys, kind, pttl, server, value};
 
 /// Outlasts the four store timeouts for which a partitioned call checks its lease after its process has stalled.
-const LONG_RETENTION: Duration = Duration::from_secs(600);
+const LONG_RETENTION: Duration = Duration::from_mins(10);
 
 #[tokio::test]
 async fn a_late_completion_is_stored_if_there_was_no_takeover() {
@@ -67,7 +67,7 @@ async fn a_late_completion_fails_with_lease_lost_after_a_takeover() {
 async fn a_late_renewal_leaves_a_takeover_unchanged_and_stops_further_renewals() {
     let server = server();
     let a = Proxied::new(&server, short().never_cancel());
-    let b = engine_with(&server, Policy::new().lease(Duration::from_secs(600)));
+    let b = engine_with(&server, Policy::new().lease(Duration::from_mins(10)));
     let monitor = Monitor::start(&server).expect("a monitor");
     let (owner, running) = oneshot::channel::<Attempt>();
     let (end, ended) = oneshot::channel::<()>();

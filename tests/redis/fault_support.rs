@@ -21,7 +21,7 @@ pub(crate) const MAX_WAIT: Duration = Duration::from_secs(20);
 /// Short enough to be waited for, and long enough to be renewed in time on a busy machine.
 pub(crate) const SHORT_LEASE: Duration = Duration::from_secs(1);
 /// Never expires during a test, so a key that becomes free must have been freed in another way.
-pub(crate) const LONG_LEASE: Duration = Duration::from_secs(60);
+pub(crate) const LONG_LEASE: Duration = Duration::from_mins(1);
 
 /// Starts building an engine for `url`, which either tries the fast claim (`SET`) first or uses only scripts.
 pub(crate) fn builder_at(url: &str, fast_claim: bool) -> EngineBuilder {
@@ -32,13 +32,13 @@ pub(crate) fn builder_at(url: &str, fast_claim: bool) -> EngineBuilder {
 }
 
 pub(crate) fn engine_at(url: &str, lease: Duration) -> Engine {
-    let policy = Policy::new().lease(lease).retention(Duration::from_secs(60));
+    let policy = Policy::new().lease(lease).retention(Duration::from_mins(1));
     builder_at(url, true).policy(policy).build().expect("a valid policy")
 }
 
 /// Like [`engine_at`], for tests that wait for the store timeout.
 pub(crate) fn impatient_at(url: &str, lease: Duration) -> Engine {
-    let policy = Policy::new().lease(lease).retention(Duration::from_secs(60));
+    let policy = Policy::new().lease(lease).retention(Duration::from_mins(1));
     builder_at(url, true).store_timeout(DEFAULT_TIMEOUT).policy(policy).build().expect("a valid policy")
 }
 

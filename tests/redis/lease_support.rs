@@ -14,7 +14,7 @@ pub(crate) const KEY: &str = "idem:{job::k}";
 
 /// Short leases, long retention.
 pub(crate) const fn short() -> Policy {
-    Policy::new().lease(LEASE).retention(Duration::from_secs(60))
+    Policy::new().lease(LEASE).retention(Duration::from_mins(1))
 }
 
 /// Short leases that are never renewed, and bodies that are never cancelled.

@@ -89,7 +89,7 @@ async fn a_claim_with_an_unreadable_lease_expiry_is_corrupt_and_not_taken_over()
 #[tokio::test]
 async fn a_claim_expires_with_the_lease_and_a_result_with_the_retention() {
     let server = server();
-    let day = Duration::from_secs(86_400);
+    let day = Duration::from_hours(24);
     let engine = engine_with(&server, Policy::new().lease(LEASE).retention(day));
     let samples = job(&engine).run(async |_| {
         let mut samples = Vec::new();

@@ -1,4 +1,4 @@
-//! Metrics reach recorders of each supported version of `metrics`. The other modules use version 0.24.
+//! Metrics reach recorders of each supported version of `metrics`. The other modules use version 0.25.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use idem::metrics::{ALL, CALLS, COUNTED_SINCE_SECONDS, LEASE_LEFT_SECONDS, MetricKind, buckets};
 use idem::{Engine, Error, ErrorKind};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusRecorder};
-use metrics_util::debugging::{DebugValue, DebuggingRecorder};
+use metrics_util_020::debugging::{DebugValue, DebuggingRecorder};
 use tokio::time::{sleep, timeout};
 
 use crate::support::{engine, kind, server};
@@ -29,7 +29,7 @@ fn value(recorder: &PrometheusRecorder, series: &str) -> Option<f64> {
 #[tokio::test]
 async fn a_recorder_of_version_0_25_receives_the_metrics_of_the_engine_and_the_store() {
     let recorder = exporter().build_recorder();
-    let _guard = metrics_025::set_default_local_recorder(&recorder);
+    let _guard = metrics::set_default_local_recorder(&recorder);
     let server = server();
     let engine = engine(&server);
     for _ in 0..2 {
@@ -65,7 +65,7 @@ fn every_histogram_has_buckets() {
 async fn a_late_recorder_of_the_other_version_does_not_disturb_the_first() {
     let first = DebuggingRecorder::new();
     let late = exporter().build_recorder();
-    let _guard = metrics::set_default_local_recorder(&first);
+    let _guard = metrics_024::set_default_local_recorder(&first);
     // A snapshot resets the recorder's values.
     let snapshot = || {
         let mut calls = 0;
@@ -83,7 +83,7 @@ async fn a_late_recorder_of_the_other_version_does_not_disturb_the_first() {
     pay(&engine, "both", 1).await.expect("paid");
     let (_, since) = snapshot();
 
-    let _guard = metrics_025::set_default_local_recorder(&late);
+    let _guard = metrics::set_default_local_recorder(&late);
     pay(&engine, "both", 1).await.expect("a replay");
     assert_eq!(snapshot(), (1, since));
     assert_eq!(value(&late, r#"idem_calls_total{operation="both",outcome="executed"}"#), Some(0.0));
@@ -94,7 +94,7 @@ async fn a_late_recorder_of_the_other_version_does_not_disturb_the_first() {
 #[tokio::test]
 async fn every_documented_outcome_starts_at_zero() {
     let recorder = exporter().build_recorder();
-    let _guard = metrics_025::set_default_local_recorder(&recorder);
+    let _guard = metrics::set_default_local_recorder(&recorder);
     pay(&Engine::in_memory(), "pay", 1).await.expect("paid");
     let page = include_str!("../../idem-core/src/metrics.md");
     let table = page.split("\n# ").find(|section| section.starts_with("Outcomes")).expect("the section");
@@ -111,7 +111,7 @@ async fn every_documented_outcome_starts_at_zero() {
 #[tokio::test(start_paused = true)]
 async fn the_oldest_running_body_is_reported_without_a_sampler() {
     let recorder = exporter().build_recorder();
-    let _guard = metrics_025::set_default_local_recorder(&recorder);
+    let _guard = metrics::set_default_local_recorder(&recorder);
     let engine = Engine::in_memory();
     let minutes = |count: u64| sleep(Duration::from_secs(60 * count));
     let run = async |key: u64, start, length| {
@@ -134,7 +134,7 @@ async fn the_oldest_running_body_is_reported_without_a_sampler() {
 #[tokio::test]
 async fn a_sampler_that_fails_or_stops_is_not_up() {
     let recorder = exporter().build_recorder();
-    let _guard = metrics_025::set_default_local_recorder(&recorder);
+    let _guard = metrics::set_default_local_recorder(&recorder);
     let server = server();
     let engine = engine(&server);
     let becomes = async |expected| {
@@ -143,7 +143,7 @@ async fn a_sampler_that_fails_or_stops_is_not_up() {
                 sleep(Duration::from_millis(20)).await;
             }
         };
-        timeout(Duration::from_secs(120), waiting).await.expect("the gauge changes");
+        timeout(Duration::from_mins(2), waiting).await.expect("the gauge changes");
     };
     let sampler = engine.sample(Duration::from_secs(1));
     for (permission, expected) in [("+scan", 1.0), ("-scan", 0.0), ("+scan", 1.0)] {

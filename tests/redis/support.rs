@@ -32,7 +32,7 @@ pub(crate) fn patient(store: impl Store) -> EngineBuilder {
 
 /// An engine with a pool of its own, and leases that don't expire during a test.
 pub(crate) fn engine(server: &RedisServer) -> Engine {
-    engine_with(server, Policy::new().lease(Duration::from_secs(30)).retention(Duration::from_secs(60)))
+    engine_with(server, Policy::new().lease(Duration::from_secs(30)).retention(Duration::from_mins(1)))
 }
 
 pub(crate) fn engine_with(server: &RedisServer, policy: Policy) -> Engine {

@@ -130,8 +130,8 @@ async fn under_refuse_a_killed_worker_blocks_its_key_until_it_is_resolved() {
 
     let found = engine.unresolved("job", Duration::ZERO).await.expect("a reply");
     assert_eq!(found.iter().map(|(found, _)| found).collect::<Vec<_>>(), [&identity()]);
-    assert!(engine.unresolved("job", Duration::from_secs(3600)).await.expect("a reply").is_empty());
-    assert!(engine.unresolved("jo*", Duration::ZERO).await.expect("a reply").is_empty());
+    assert_eq!(engine.unresolved("job", Duration::from_hours(1)).await.expect("a reply"), []);
+    assert_eq!(engine.unresolved("jo*", Duration::ZERO).await.expect("a reply"), []);
 
     let resolved = engine.resolve(&identity(), fence).completed(&9_u32).await.expect("a reply");
     assert_eq!(resolved, ResolveReply::Resolved);

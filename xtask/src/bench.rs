@@ -10,8 +10,7 @@ use crate::servers::Server;
 use crate::setup;
 
 const PACKAGE: [&str; 3] = ["--release", "--package", "bench"];
-pub(crate) const PEER: [&str; 4] =
-    ["--target-dir=target", "--manifest-path", "dev/bench/peer/Cargo.toml", "--ignore-rust-version"];
+pub(crate) const PEER: [&str; 3] = ["--target-dir=target", "--manifest-path", "dev/bench/peer/Cargo.toml"];
 
 #[derive(clap::Args)]
 #[command(after_help = "Compare ratios rather than absolute figures, and keep the machine idle during the run.")]

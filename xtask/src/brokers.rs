@@ -13,7 +13,7 @@ pub(crate) const SQS: [&str; 2] = ["--manifest-path", "examples/sqs/Cargo.toml"]
 pub(crate) const FILTERS: [&str; 3] = ["kafka", "rabbitmq", "each_payment_is_booked_once"];
 /// Part of the names of the slow tests whose messages end the worker's process.
 const EXITS: &str = "::exits::";
-pub(crate) const RABBITMQ: &str = "rabbitmq-server=4.2";
+const RABBITMQ: &str = "rabbitmq-server=4.2";
 
 pub(crate) fn rabbitmq_and_kafka() -> Result<Outcome, Error> {
     Features::get().require_brokers()?;

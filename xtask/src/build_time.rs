@@ -37,7 +37,7 @@ const WITH_PEER: Program = Program {
     function: r#"$SIGNATURE {
         let key = IdempotencyKey::new(format!("$N-{order}"))?;
         let claim = state.claim(&key, Duration::from_secs(30)).fingerprint("op$N", &cents.to_le_bytes()).json();
-        match claim.execute_or_replay(Duration::from_secs(86400), |_| async move { $BODY }).await? {
+        match claim.execute_or_replay(Duration::from_hours(24), |_| async move { $BODY }).await? {
             ExecutionOutcome::Executed(value) | ExecutionOutcome::Replayed(value) => Ok(value),
             _ => Err("conflict".into()),
         }

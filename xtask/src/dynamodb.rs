@@ -14,8 +14,8 @@ use crate::tools::install_once;
 pub(crate) const MANIFEST: [&str; 2] = ["--manifest-path", "examples/dynamodb/Cargo.toml"];
 
 const DYNALITE_VERSION: &str = "4.0.0";
-/// The oldest Node.js that dynalite supports. Debian 12 has an older one.
-const MIN_NODE: u32 = 20;
+/// Debian has an older Node.js.
+const MIN_NODE: u32 = 26;
 
 /// Runs the example's tests, each of which starts its own dynalite, and lints it.
 pub(crate) fn check() -> Result<Outcome, Error> {
@@ -29,7 +29,7 @@ pub(crate) fn check() -> Result<Outcome, Error> {
 fn node() -> Result<PathBuf, Error> {
     match find_program("node").filter(|node| is_recent(node) && node.with_file_name("npm").exists()) {
         Some(node) => Ok(node),
-        None => Ok(conda::prefix("nodejs=22")?.join("bin/node")),
+        None => Ok(conda::prefix("nodejs=26")?.join("bin/node")),
     }
 }
 

@@ -10,7 +10,7 @@ use crate::setup;
 
 const VERSION: &str = "4.4.0";
 const POM: &str = include_str!("kafka.pom.xml");
-const COPY: &str = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies";
+const COPY: &str = "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies";
 
 /// Returns the directory with the broker's jars, fetching them if needed.
 pub(crate) fn jars() -> Result<PathBuf, Error> {

@@ -18,7 +18,7 @@ const GLOBALS: [&str; 3] = ["redis", "KEYS", "ARGV"];
 pub(crate) fn lint() -> Result<Command, Error> {
     let mut command = Command::new(setup::luacheck()?);
     let dir = workspace_root().join(DIR);
-    let shared = fs::read_to_string(dir.join(PRELUDE)).map(|prelude| top_level_names(&prelude)).unwrap_or_default();
+    let shared = fs::read_to_string(dir.join(PRELUDE)).map_or_default(|prelude| top_level_names(&prelude));
     command
         .current_dir(workspace_root())
         .args(scripts(&dir))

@@ -95,16 +95,8 @@ pub(crate) fn check_with_newest(package: &Path, source: &str) -> Result<Outcome,
     run_program(cargo(&["run", "--quiet"]).current_dir(package))?.and(cargo(&["test", "--quiet"]).current_dir(package))
 }
 
-/// Writes the program alone to `package`. It leaves out the exporter, which is too recent for an old lock file.
-pub(crate) fn write_project(package: &Path, source: &str) -> io::Result<()> {
-    let Readme { idem, mut dependencies, program, .. } = Readme::read(source)?;
-    dependencies.retain(|line| line != EXPORTER);
-    let manifest = format!("{PACKAGE}{idem}\n{}\n", dependencies.join("\n"));
-    write_package(package, &manifest, &[program, main("readme_main()")].join("\n"))
-}
-
 /// Starts the program with `run`, on a private Redis.
-pub(crate) fn run_program(run: &mut Command) -> Result<Outcome, Error> {
+fn run_program(run: &mut Command) -> Result<Outcome, Error> {
     let server = RedisServer::builder().program(setup::redis_server()?).start().map_err(failed)?;
     let outcome = check(run.env("REDIS_URL", server.url()))?;
     if outcome == Outcome::Passed && server.command(&["DBSIZE"]).map_err(failed)?.int() != Some(1) {

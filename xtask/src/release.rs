@@ -6,11 +6,10 @@ use test_support::find_program;
 
 use crate::cargo::{Outcome, UNOPTIMIZED_C, cargo, check, prepare, workspace_root};
 use crate::error::Error;
-use crate::features::PORTABLE;
 use crate::{conda, links, readme};
 
 /// The latest release, and its libraries.
-pub(crate) const BASELINE: &str = "96e00536";
+pub(crate) const BASELINE: &str = "b586ce17";
 const LIBRARIES: [&str; 8] =
     ["idem-core", "idem-http", "idem-postgres", "idem-queue", "idem-redis", "idem-rs", "idem-sqlite", "idem-testing"];
 
@@ -21,7 +20,7 @@ pub(crate) fn semver() -> Result<Outcome, Error> {
         eprintln!("xtask: building cargo-semver-checks into target/tools");
         prepare(&mut cargo(&[
             "install",
-            "cargo-semver-checks@0.51.0",
+            "cargo-semver-checks@0.52.0",
             "--locked",
             "--debug",
             "--root",
@@ -52,13 +51,6 @@ pub(crate) fn deny() -> Result<Outcome, Error> {
             .args(["--workspace", "check", "--hide-inclusion-graph", "bans", "licenses", "sources"])
             .current_dir(workspace_root()),
     )
-}
-
-pub(crate) fn msrv() -> Result<Outcome, Error> {
-    let bin = conda::prefix(concat!("rust=", env!("CARGO_PKG_RUST_VERSION")))?.join("bin");
-    let mut command = Command::new(bin.join("cargo"));
-    command.args(["build", "--locked", "--target-dir", "target/msrv", "--package", "idem-rs", "--features", PORTABLE]);
-    check(command.env("RUSTC", bin.join("rustc")).current_dir(workspace_root()))
 }
 
 /// Checks the example's detached refund at the default recursion limit, of which the next solver uses more.

@@ -1,4 +1,4 @@
-//! The server matrix: the suites of the Redis store and of Redis Streams on other versions of Redis and on Valkey.
+//! The server matrix: the suites of the stores, Redis Streams and the outbox on other versions of their servers.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -48,7 +48,33 @@ const MODULES: &[&str] = &[
 const SUITES: [(&str, &[&str]); 3] =
     [("store", MODULES), ("lockstep", &["--skip", "postgres"]), ("queue", &["redis_streams::"])];
 
+/// The same for Postgres.
+const POSTGRES_SUITES: [(&str, &[&str]); 4] = [
+    ("postgres", &[]),
+    ("postgres_conformance", &[]),
+    ("lockstep", &["postgres"]),
+    ("queue", &["outbox::", "--skip", "kafka", "--skip", "rabbitmq"]),
+];
+
 pub(crate) fn check() -> Result<Outcome, Error> {
+    match check_redis()? {
+        Outcome::Passed => check_postgres(),
+        failed => Ok(failed),
+    }
+}
+
+fn check_postgres() -> Result<Outcome, Error> {
+    let program = conda::prefix("postgresql=18")?.join("bin/postgres");
+    eprintln!("\nxtask: servers: {}", program.display());
+    let mut outcome = Outcome::Passed;
+    for (target, filters) in POSTGRES_SUITES {
+        let mut suite = tests(&["--test", target, "--"])?;
+        outcome = outcome.and(suite.args(filters).env("IDEM_POSTGRES", &program))?;
+    }
+    Ok(outcome)
+}
+
+fn check_redis() -> Result<Outcome, Error> {
     let mut outcome = Outcome::Passed;
     let mut never_ran: Option<BTreeSet<String>> = None;
     for server in Server::value_variants() {

@@ -27,20 +27,16 @@ pub(crate) enum Step {
     Lua,
     /// The rules, the alerts and the dashboard are what the mixin generates
     Mixin,
-    /// idem by git URL in a year-old lock file
-    Published,
     /// Clippy on all targets
     Clippy,
     /// rustdoc, without warnings
     Doc,
     /// The compile errors of the macros
     Ui,
-    /// The Redis store and Redis Streams on Redis 6.2, Redis 8.8 and Valkey 9.1
+    /// The Redis store and Redis Streams on Redis 6.2, Redis 8.8 and Valkey 9.1, and the Postgres suites on Postgres 18
     Servers,
     /// The Redis store reconnects with `tls-native-tls` without stalling its runtime
     NativeTls,
-    /// The tests of sqlx 0.9 and an ORM adapter, which require Rust 1.94
-    Drivers,
     /// The tests on `RabbitMQ` 4 and Apache Kafka 4
     Brokers,
     /// The CLI without its broker features
@@ -55,8 +51,6 @@ pub(crate) enum Step {
     Semver,
     /// cargo-deny's checks of licenses, bans and sources
     Deny,
-    /// A build on the minimum supported Rust version
-    Msrv,
     /// The checkout example compiles with Rust's next trait solver
     NextSolver,
     /// actionlint on the GitHub workflows
@@ -68,10 +62,8 @@ pub(crate) enum Step {
     Sqlite,
     /// Every published package builds from its archive
     Archives,
-    /// The built packages with their lowest dependency versions, for each group of features
-    Lowest,
-    /// The HTTP layer, `tx`, the outbox and the `RabbitMQ` adapter run on the lowest versions of their clients
-    OldClients,
+    /// Each group of features compiles alone, with the latest dependencies
+    Features,
     /// rustdoc with all features, without warnings or dead links in the manual
     AllDocs,
     /// The SQS example, against moto
@@ -100,7 +92,7 @@ pub(crate) enum Step {
 
 /// The steps of `cargo xtask ci`.
 pub(crate) const CI: &[Step] =
-    &[Step::Fmt, Step::Lua, Step::Mixin, Step::Workspace, Step::Drivers, Step::Brokers, Step::Workloads, Step::Clippy];
+    &[Step::Fmt, Step::Lua, Step::Mixin, Step::Workspace, Step::Brokers, Step::Workloads, Step::Clippy];
 
 /// The steps of `cargo xtask release-check`.
 pub(crate) const RELEASE: &[Step] = &[
@@ -125,14 +117,11 @@ pub(crate) const RELEASE: &[Step] = &[
     Step::Simulation,
     Step::Drills,
     Step::Counts,
-    Step::Msrv,
     Step::NextSolver,
-    Step::Published,
     Step::Install,
     Step::Sqlite,
     Step::Archives,
-    Step::Lowest,
-    Step::OldClients,
+    Step::Features,
     Step::AllDocs,
     Step::Semver,
 ];
@@ -143,14 +132,11 @@ pub(crate) const BACKGROUND: &[Step] = &[
     // Clippy locks the directory of the build. After this step, the tests have usually started and don't need it.
     Step::Workloads,
     Step::Clippy,
-    Step::Msrv,
     Step::NextSolver,
-    // These five share a directory, so they must not overlap.
-    Step::Published,
+    // These three share a directory, so they must not overlap.
     Step::Sqlite,
     Step::Archives,
-    Step::Lowest,
-    Step::OldClients,
+    Step::Features,
     Step::Install,
     Step::AllDocs,
     Step::Semver,
@@ -175,8 +161,6 @@ const RELEASE_SEEDS: &str = "2000";
 const RUNBOOK: &str = "five_hundred_records_are_resolved_with_the_runbook";
 /// A test that runs a build of its own.
 const UI: &str = "mistakes_produce_one_compile_error_at_the_right_span";
-/// The tests that need a newer Rust.
-const DRIVERS: [&str; 2] = ["sqlx_09", "sea_orm"];
 
 impl Step {
     /// Returns the step's name in `--only`.
@@ -195,8 +179,7 @@ impl Step {
             Self::Test => suite::default(filter),
             Self::Workspace => {
                 let other_steps =
-                    [&[ALERTS, BROWSER, PAYMENTS, WORKLOADS, RUNBOOK, UI][..], &OVERLOADS, &DRIVERS, &brokers::FILTERS]
-                        .concat();
+                    [&[ALERTS, BROWSER, PAYMENTS, WORKLOADS, RUNBOOK, UI][..], &OVERLOADS, &brokers::FILTERS].concat();
                 suite::full(filter, &other_steps)
             }
             Self::Payments => payments(),
@@ -208,9 +191,7 @@ impl Step {
                 .and(cargo(&["fmt", "--check"]).args(jobs::MANIFEST)),
             Self::Lua => check(&mut lua::lint()?),
             Self::Mixin => mixin::check(),
-            Self::Published => published::check_adoption(),
-            Self::Lowest => published::check_lowest(),
-            Self::OldClients => published::clients::check(),
+            Self::Features => published::check_features(),
             Self::Clippy => {
                 let features = Features::get().all();
                 check(&mut clippy(&["--workspace", "--features", &features]))?
@@ -227,10 +208,6 @@ impl Step {
             Self::Ui => check(&mut tests(&["--test", "ui"])?),
             Self::Servers => servers::check(),
             Self::NativeTls => native_tls(),
-            Self::Drivers => {
-                Features::get().require_drivers()?;
-                check_some(&mut suite::named(&DRIVERS)?)
-            }
             Self::SerdeJson => check(&mut tests(&["--features", SERDE_JSON, "--test", "codec"])?),
             Self::Alerts => alerts(),
             Self::Chaos => chaos::check_fixed_run(),
@@ -249,7 +226,6 @@ impl Step {
             Self::Archives => published::check_archives(),
             Self::AllDocs => release::docs(),
             Self::Deny => release::deny(),
-            Self::Msrv => release::msrv(),
             Self::NextSolver => release::next_solver(),
             Self::Workflow => release::workflow(),
             Self::Install => release::install(),

@@ -75,8 +75,7 @@ pub(crate) fn tests_with(features: &str, args: &[&str]) -> Result<Command, Error
     let mut command = with_programs(PROGRAMS.get().expect("it was just set"));
     command.args(["--workspace", "--features", features]).args(args).envs(UNOPTIMIZED_LIBRDKAFKA);
     // With these, the build of the previous release reuses the dependencies of this one.
-    let optional: Vec<_> = Features::get().optional().collect();
-    command.env("IDEM_EXTRA_FEATURES", optional.join(","));
+    command.envs(Features::get().optional().map(|features| ("IDEM_EXTRA_FEATURES", features)));
     Ok(command)
 }
 

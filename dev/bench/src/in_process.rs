@@ -47,14 +47,14 @@ pub(crate) fn measure(server: &RedisServer, quick: bool) -> Result<InProcess, Fa
     let mut measured = Rounds::default();
     let mut traced = Rounds::default();
     let mut cached = Rounds::default();
-    let _without_metrics = metrics_025::set_default_local_recorder(&metrics_025::NoopRecorder);
+    let _without_metrics = metrics::set_default_local_recorder(&metrics::NoopRecorder);
     for _ in 0..ROUNDS {
         alone.add(&runtime, &orders, Engine::in_memory())?;
         server.command(&["FLUSHALL"])?;
-        let store = CachedStore::new(RedisStore::from_url(&server.url())?, 1 << 30, Duration::from_secs(600));
+        let store = CachedStore::new(RedisStore::from_url(&server.url())?, 1 << 30, Duration::from_mins(10));
         cached.add(&runtime, &orders[..FEW_CALLS as usize], Engine::new(store))?;
         let recorder = PrometheusBuilder::new().build_recorder();
-        let _recording = metrics_025::set_default_local_recorder(&recorder);
+        let _recording = metrics::set_default_local_recorder(&recorder);
         measured.add(&runtime, &orders, Engine::in_memory())?;
         let subscriber = tracing_subscriber::fmt().with_writer(std::io::sink).finish();
         tracing::subscriber::with_default(subscriber, || traced.add(&runtime, &orders, Engine::in_memory()))?;

@@ -48,7 +48,7 @@ pub(crate) fn measure(runtime: &Runtime, records: usize) -> Result<Listing, Fail
     let recorder = exporter.build_recorder();
     let metrics = recorder.handle();
     // A recorder of its own shows when the sample has ended, but is only visible to this thread.
-    let _recording = metrics_025::set_default_local_recorder(&recorder);
+    let _recording = metrics::set_default_local_recorder(&recorder);
     Builder::new_current_thread().enable_all().build()?.block_on(async {
         let engine = Engine::new(RedisStore::from_url(&server.url())?);
         let idle = observe(&server, &engine, "idle", async {
@@ -70,7 +70,7 @@ async fn find_unresolved(engine: &Engine) -> Result<(), Failure> {
 }
 
 async fn take_sample(engine: &Engine, metrics: &PrometheusHandle) -> Result<(), Failure> {
-    let _sampler = engine.sample(Duration::from_secs(3600));
+    let _sampler = engine.sample(Duration::from_hours(1));
     let has_ended = format!("\n{SAMPLER_UP} 1");
     while !metrics.render().contains(&has_ended) {
         sleep(Duration::from_millis(100)).await;

@@ -112,7 +112,7 @@ impl Run<'_> {
     fn command(self, options: &Options) -> String {
         let Self { setup, seed, args: Args { seconds, rate, fault, body_ms, .. }, .. } = self;
         let faults = if fault.is_empty() { String::new() } else { format!(" --fault {}", names(fault)) };
-        let body = body_ms.map(|millis| format!(" --body-ms {millis}")).unwrap_or_default();
+        let body = body_ms.map_or_default(|millis| format!(" --body-ms {millis}"));
         let mistake = if self.args.without_at_most_once { " --without-at-most-once" } else { "" };
         format!(
             "cargo xtask chaos --setup {setup} --seed {seed} --seconds {seconds} --rate {rate} \
@@ -173,7 +173,7 @@ impl Run<'_> {
                 load::crowd(fleet, (worker + 1) % WORKERS)?;
             }
             load::straddle(fleet)?;
-            let also = worker_kind.map(|kind| format!(" and {kind:?}")).unwrap_or_default();
+            let also = worker_kind.map_or_default(|kind| format!(" and {kind:?}"));
             self.progress(fleet, origin, &format!("{kind:?}{also}"));
             thread::scope(|scope| {
                 let worker_fault = scope.spawn(|| {

@@ -22,7 +22,7 @@ const BATCH: u32 = PAYMENTS / KILLS;
 /// One payment in this many is published twice, as if the producer had retried.
 const DUPLICATE_EVERY: usize = 10;
 const WORKERS: usize = 2;
-const LIMIT: Duration = Duration::from_secs(120);
+const LIMIT: Duration = Duration::from_mins(2);
 
 /// The results of both runs, counted in the database.
 #[derive(Debug, Serialize)]

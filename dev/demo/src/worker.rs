@@ -22,7 +22,7 @@ use crate::wire::{Answer, Delivery, Report, Request, send_report};
 pub(crate) const URL_VARIABLE: &str = "REDIS_URL";
 /// The retention is long enough for a demo, and short enough that the records of a killed demo soon expire from a
 /// shared server.
-const RETENTION: Duration = Duration::from_secs(600);
+const RETENTION: Duration = Duration::from_mins(10);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

@@ -7,7 +7,7 @@ use crate::{Error, RedisServer, Reply, expect_within};
 /// The number of slots of every cluster.
 const SLOTS: usize = 16_384;
 /// Nodes gossip a few times a second, so a cluster takes several seconds to form on a busy machine.
-const FORMING_LIMIT: Duration = Duration::from_secs(60);
+const FORMING_LIMIT: Duration = Duration::from_mins(1);
 /// How long a primary may be unresponsive before its replica takes over. Tests wait for it.
 const NODE_TIMEOUT_MS: &str = "2000";
 

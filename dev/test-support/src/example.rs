@@ -1,18 +1,18 @@
 //! Runs a long-lived example as a child process, and stops it with a signal.
 
 use std::fs::{self, File};
+use std::io;
 use std::process::{Child, Command};
 use std::time::Duration;
-use std::{env, io};
 
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use crate::lifeline::Lifeline;
 use crate::wait::wait_until;
-use crate::{Error, RedisServer};
+use crate::{Error, RedisServer, target};
 
-const LIMIT: Duration = Duration::from_secs(60);
+const LIMIT: Duration = Duration::from_mins(1);
 const OUTPUT: &str = "stdout";
 
 /// A running example, which is killed when this is dropped.
@@ -25,11 +25,8 @@ pub struct Example {
 
 impl Example {
     /// Starts the example `name` with `REDIS_URL` set to `redis`.
-    ///
-    /// `cargo test` builds the examples, but `cargo test --test` needs `cargo build --examples` first.
     pub fn start(name: &str, args: &[&str], redis: &RedisServer) -> Result<Self, Error> {
-        // Tests are built in `<profile>/deps`.
-        let program = env::current_exe()?.with_file_name("../examples").join(name);
+        let program = target::example(name);
         let dir = TempDir::new()?;
         let mut command = Command::new(&program);
         command.args(args).env("REDIS_URL", redis.url()).stdout(File::create(dir.path().join(OUTPUT))?);

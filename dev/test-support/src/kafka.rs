@@ -21,7 +21,7 @@ use crate::wait::wait_until;
 const LOG: &str = "kafka.log";
 const CONFIG: &str = "server.properties";
 const FIRST_SEGMENT: &str = "00000000000000000000.log";
-const LIMIT: Duration = Duration::from_secs(300);
+const LIMIT: Duration = Duration::from_mins(5);
 const CLUSTER_ID: &str = "aWRlbS10ZXN0LWthZmthIQ";
 /// Favors a fast start and a small heap over throughput.
 const JVM_FLAGS: [&str; 6] = [

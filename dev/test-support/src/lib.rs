@@ -44,6 +44,7 @@ pub mod redis_server;
 mod resp;
 mod sentinels;
 pub mod skip;
+pub mod target;
 mod wait;
 
 pub use cached::reuse_or_remove;

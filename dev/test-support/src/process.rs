@@ -14,7 +14,7 @@ use crate::port::free_port;
 use crate::wait::wait_until;
 
 const PORT_TRIES: u32 = 5;
-const START_LIMIT: Duration = Duration::from_secs(60);
+const START_LIMIT: Duration = Duration::from_mins(1);
 
 /// A running server. It is terminated on drop, or when the process that owns it is killed.
 #[derive(Debug)]

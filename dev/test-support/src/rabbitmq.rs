@@ -15,7 +15,7 @@ use crate::process::Process;
 use crate::wait::wait_until;
 
 const LOG: &str = "rabbitmq.log";
-const START_LIMIT: Duration = Duration::from_secs(300);
+const START_LIMIT: Duration = Duration::from_mins(5);
 /// Listens on loopback only, and disables busy waiting.
 const ERLANG_FLAGS: &str = "-kernel inet_dist_use_interface {127,0,0,1} +sbwt none +sbwtdcpu none +sbwtdio none";
 

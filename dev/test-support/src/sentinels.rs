@@ -8,7 +8,7 @@ use crate::{Error, RedisServer, Reply, expect_within};
 pub const MASTER_NAME: &str = "mymaster";
 
 /// The timeout for discovery. Sentinels announce themselves every two seconds.
-const DISCOVERY_LIMIT: Duration = Duration::from_secs(60);
+const DISCOVERY_LIMIT: Duration = Duration::from_mins(1);
 const SENTINELS: usize = 3;
 
 /// A primary, its replicas and three sentinels, all of which are killed on drop.

@@ -37,7 +37,7 @@ mod tests {
     #[test]
     fn returns_as_soon_as_the_condition_holds() {
         let mut polls = 0;
-        expect_within(Duration::from_secs(60), || {
+        expect_within(Duration::from_mins(1), || {
             polls += 1;
             polls == 3
         });

@@ -48,7 +48,7 @@ mod tests {
         let mut totals = HashSet::new();
         for _ in 0..20 {
             let started = Instant::now();
-            let retry_until = started + Duration::from_secs(60);
+            let retry_until = started + Duration::from_mins(1);
             retry(retry_until, Duration::MAX, |()| true, || async { Err::<(), ()>(()) }).await.unwrap_err();
             totals.insert(started.elapsed());
         }

@@ -110,7 +110,7 @@ async fn a_poll_that_gets_no_response_fails() {
     // Wait for the request, so that the SDK's connect timeout cannot end the poll.
     socket.readable().await.unwrap();
     pause();
-    let result = timeout(Duration::from_secs(60), poll).await.expect("the poll ends");
+    let result = timeout(Duration::from_mins(1), poll).await.expect("the poll ends");
     assert!(result.unwrap().is_err());
 }
 

@@ -76,6 +76,6 @@ fn print_row(
     key: Option<&str>,
     out: &mut Output,
 ) -> Result<(), Error> {
-    let key = key.map(|key| format!("{key:<32}  ")).unwrap_or_default();
+    let key = key.map_or_default(|key| format!("{key:<32}  "));
     out.line(format_args!("{status:<9} {age:>7} {ttl:>7}  {attempt:>7}  {key}{fence:<16}  {id}"))
 }

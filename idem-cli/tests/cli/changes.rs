@@ -167,6 +167,7 @@ async fn the_http_layer_replays_a_resolved_response() {
             &b"{\"id\":7}"[..],
             "application/json\n\n{\"id\":7}",
         ),
+        ("accents", "Location: /café", b"1", b"1", "application/json\n\n1"),
         ("binary", "Content-Type: image/png", b"\xff\xfe\r\n", b"\xff\xfe\r\n", "(base64): //4NCg=="),
         ("text", "Content-Type: text/plain", b"\x1b[2J", b"\x1b[2J", r"\u{1b}[2J"),
     ] {
@@ -180,7 +181,7 @@ async fn the_http_layer_replays_a_resolved_response() {
 
         let replay = service.clone().oneshot(request).await.unwrap();
         let (name, value) = header.split_once(": ").unwrap();
-        assert_eq!((replay.status().as_u16(), replay.headers()[name].to_str().unwrap()), (201, value));
+        assert_eq!((replay.status().as_u16(), replay.headers()[name].as_bytes()), (201, value.as_bytes()));
         assert_eq!(replay.into_body().collect().await.unwrap().to_bytes(), body);
         shell.prints(0, &format!("idem show {id} --result"), shown);
     }

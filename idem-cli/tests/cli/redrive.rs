@@ -44,7 +44,7 @@ async fn recover_from_a_bad_deploy(mut source: impl Source, shell: &Shell, comma
     for n in 0..5 {
         let mut delivery = next(&source).await;
         if n == 0 {
-            let since = UNIX_EPOCH.elapsed().unwrap().saturating_sub(Duration::from_secs(13 * 3600)).as_millis();
+            let since = UNIX_EPOCH.elapsed().unwrap().saturating_sub(Duration::from_hours(13)).as_millis();
             delivery.history = History::parse(&format!("1:1:{since}")).unwrap();
         }
         source.dead_letter(&delivery, &Reason::unparsable("")).await.unwrap();

@@ -15,8 +15,8 @@ use sqlx::PgPool;
 use tempfile::TempDir;
 use test_support::{Cluster, Postgres, RedisServer};
 
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
-pub(crate) const DAY: Duration = Duration::from_secs(86_400);
+pub(crate) const PATIENCE: Duration = Duration::from_mins(1);
+pub(crate) const DAY: Duration = Duration::from_hours(24);
 
 /// A shell in an empty directory, with `idem` on its path and `IDEM_URL` set.
 pub(crate) struct Shell {

@@ -82,7 +82,7 @@ mod tests {
     use crate::{Attempt, Call, Engine, Error, ErrorKind, Identity, Key, Loss, MemoryStore};
 
     /// Twice the default lease.
-    const SUSPENSION: Duration = Duration::from_secs(60);
+    const SUSPENSION: Duration = Duration::from_mins(1);
 
     fn job(engine: &Engine) -> Call {
         engine.operation("job").key("k").fingerprint(&())

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::future::poll_fn;
+use std::mem::DropGuard;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -50,15 +51,6 @@ impl Withdrawal {
     }
 }
 
-/// A guard that wakes the tasks waiting for a withdrawal, even if the call is dropped.
-struct Settle<'a>(&'a Withdrawal);
-
-impl Drop for Settle<'_> {
-    fn drop(&mut self) {
-        let _ = self.0.settled.set(());
-    }
-}
-
 impl Claimed {
     /// Returns the attempt that the body runs as.
     #[must_use]
@@ -75,7 +67,8 @@ impl Claimed {
         withdrawal: &Withdrawal,
     ) -> R {
         let mut run = self.0;
-        let settle = Settle(withdrawal);
+        // Wakes the tasks that wait for a withdrawal, even if the call is dropped.
+        let settle = DropGuard::new(&withdrawal.settled, |settled| _ = settled.set(()));
         let attempt = run.begin();
         let until_requested = poll_fn(|cx| match body.as_mut().poll(cx) {
             Poll::Ready(result) => Poll::Ready(Some(result)),

@@ -17,7 +17,7 @@ use crate::store::client::Client;
 use crate::store::{AnyStore, Store};
 
 const MIN_TIMEOUT: Duration = Duration::from_millis(10);
-const MAX_TIMEOUT: Duration = Duration::from_secs(3600);
+const MAX_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// Configures an [`Engine`].
 #[must_use = "a builder does nothing until `build` is called"]

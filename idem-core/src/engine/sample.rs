@@ -33,7 +33,7 @@ impl Engine {
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() {
     /// # let engine = idem::Engine::in_memory();
-    /// let _sampler = engine.sample(std::time::Duration::from_secs(60));
+    /// let _sampler = engine.sample(std::time::Duration::from_mins(1));
     /// # }
     /// ```
     pub fn sample(&self, interval: Duration) -> Sampler {

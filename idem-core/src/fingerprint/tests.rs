@@ -183,7 +183,7 @@ fn form(value: &(impl Serialize + ?Sized)) -> Vec<u8> {
 fn decoded(value: &(impl Serialize + ?Sized)) -> Decoded {
     let bytes = form(value);
     let (decoded, rest) = decode(&bytes).expect("a form that can be read");
-    assert!(rest.is_empty());
+    assert_eq!(rest, b"");
     decoded
 }
 

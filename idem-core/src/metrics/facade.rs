@@ -15,15 +15,15 @@ pub type Label = (&'static str, Cow<'static, str>);
 
 /// A handle to a counter.
 #[derive(Debug, Clone)]
-pub struct Counter(metrics::Counter, metrics_025::Counter);
+pub struct Counter(metrics::Counter, metrics_024::Counter);
 
 /// A handle to a gauge.
 #[derive(Debug, Clone)]
-pub struct Gauge(metrics::Gauge, metrics_025::Gauge);
+pub struct Gauge(metrics::Gauge, metrics_024::Gauge);
 
 /// A handle to a histogram.
 #[derive(Debug, Clone)]
-pub struct Histogram(metrics::Histogram, metrics_025::Histogram);
+pub struct Histogram(metrics::Histogram, metrics_024::Histogram);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Unit {
@@ -54,7 +54,7 @@ macro_rules! each_version {
                 $body
             },
             {
-                use ::metrics_025 as $version;
+                use ::metrics_024 as $version;
                 $body
             },
         )

@@ -43,7 +43,7 @@ use crate::timing;
 /// use idem::{CachedStore, Engine, MemoryStore};
 /// use std::time::Duration;
 ///
-/// let store = CachedStore::new(MemoryStore::new(), 64 << 20, Duration::from_secs(60));
+/// let store = CachedStore::new(MemoryStore::new(), 64 << 20, Duration::from_mins(1));
 /// let engine = Engine::new(store);
 /// ```
 pub struct CachedStore<S> {

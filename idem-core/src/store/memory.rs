@@ -106,7 +106,7 @@ impl RecordStore for MemoryStore {
     /// Returns all matching records in one page, because there is no server that a long scan could block.
     async fn page(&self, request: &List) -> Result<Page, StoreError> {
         let now = Instant::now();
-        let prefix = request.name.as_deref().map(Identity::prefix_of).unwrap_or_default();
+        let prefix = request.name.as_deref().map_or_default(Identity::prefix_of);
         let entries = self.lock();
         let matching = entries.live(now).filter(|(text, _)| text.starts_with(&prefix));
         let found = matching.filter_map(|(text, stored)| {

@@ -11,7 +11,7 @@ use super::Transaction;
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a supported pool type",
     label = "expected a Postgres pool",
-    note = "enable your driver's feature of `idem-rs` (`postgres` for sqlx 0.8, `sqlx-09` or `deadpool-postgres`)",
+    note = "enable your driver's feature of `idem-rs` (`postgres` for sqlx 0.9, or `deadpool-postgres`)",
     note = "to use a transaction of your own, take it as an `&mut` argument, and remove any `detach`"
 )]
 pub trait Pool<Via> {

@@ -9,7 +9,7 @@ use super::{Pool, Transaction};
     message = "`{Self}` is not a supported pool or transaction type",
     label = "expected a Postgres pool or transaction",
     note = "take a connection or a transaction of sqlx as `&mut`",
-    note = "enable your driver's feature of `idem-rs` (`postgres` for sqlx 0.8, `sqlx-09`, `tokio-postgres` or `deadpool-postgres`), or implement `idem::postgres::Adapter`"
+    note = "enable your driver's feature of `idem-rs` (`postgres` for sqlx 0.9, `tokio-postgres` or `deadpool-postgres`), or implement `idem::postgres::Adapter`"
 )]
 pub trait Source<Kind> {
     /// [`Shared`] or [`Pooled`].

@@ -17,7 +17,7 @@ use super::{Cause, StoreError};
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a supported transaction type",
     label = "expected a Postgres transaction",
-    note = "enable your driver's feature of `idem-rs` (`postgres` for sqlx 0.8, `sqlx-09`, `tokio-postgres` or `deadpool-postgres`), or implement `idem::postgres::Adapter`"
+    note = "enable your driver's feature of `idem-rs` (`postgres` for sqlx 0.9, `tokio-postgres` or `deadpool-postgres`), or implement `idem::postgres::Adapter`"
 )]
 pub trait Transaction<Via>: Send {
     /// Decides a claim without writing a record or waiting for another transaction. An acquired claim holds until the

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::clock::Instant;
 
-const INTERVAL: Duration = Duration::from_secs(60);
+const INTERVAL: Duration = Duration::from_mins(1);
 
 /// Lets a warning through once a minute. A fault usually affects many calls, which would otherwise flood the log.
 #[derive(Debug, Default)]

@@ -44,7 +44,7 @@ fn round_trips<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: T) {
 fn round_trips_in<T: Serialize + DeserializeOwned + PartialEq + Debug>(codec: Codec, value: &T) {
     assert_eq!(codec.replayed(value).as_ref(), Ok(value), "{codec:?}");
     let payload = codec.encode(value, NO_LIMIT).expect("a payload");
-    assert!(!payload.is_empty());
+    assert_ne!(payload, [0_u8; 0]);
     assert_eq!(codec.decode(&payload).as_ref(), Ok(value), "{codec:?}");
     // A payload with trailing bytes must fail to decode.
     let longer = [&payload[..], b"0]"].concat();

@@ -7,7 +7,7 @@ use idem_core::protocol::{AmendReply, Expected, InspectReply, Inspection, List, 
 use idem_core::store::{RecordStore, StoreError};
 use idem_core::{CachedStore, Engine, Error, ErrorKind, Errors, Fallback, Identity, Key, MemoryStore, Policy};
 
-const DAY: Duration = Duration::from_secs(86_400);
+const DAY: Duration = Duration::from_hours(24);
 
 fn identity() -> Identity {
     Identity::new("pay", None, &Key::of("a").expect("a valid key"))

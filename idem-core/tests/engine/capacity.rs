@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::support::measured::Measured;
 
-const DAY: Duration = Duration::from_secs(86_400);
+const DAY: Duration = Duration::from_hours(24);
 
 fn bounded(capacity: usize, policy: Policy) -> Engine {
     Engine::builder(MemoryStore::bounded(capacity)).policy(policy).build().expect("a valid policy")
@@ -100,7 +100,7 @@ async fn a_full_store_refuses_new_keys_under_any_outage_policy_and_records_the_r
 async fn a_crash_can_be_taken_over_in_a_full_store_and_frees_its_room_when_it_expires() {
     let engine = bounded(1, Policy::new());
     crash(&engine, 0).await;
-    sleep(Duration::from_secs(60)).await;
+    sleep(Duration::from_mins(1)).await;
     runs(&engine, 1).await.expect_err("the store is full");
     assert_eq!(runs(&engine, 0).await, Ok(true));
     crash(&engine, 1).await;

@@ -24,7 +24,7 @@ async fn the_memory_store_conforms_on_the_real_clock() {
 
 #[tokio::test]
 async fn a_cached_store_conforms() {
-    conformance::all(&CachedStore::new(MemoryStore::new(), 1 << 20, Duration::from_secs(60))).await;
+    conformance::all(&CachedStore::new(MemoryStore::new(), 1 << 20, Duration::from_mins(1))).await;
 }
 
 const LATENCY: Duration = Duration::from_millis(5);
@@ -51,7 +51,7 @@ impl RecordStore for Remote {
 #[tokio::test(start_paused = true)]
 async fn concurrent_duplicates_behind_a_cache_wait_two_round_trips_in_total() {
     let shared = Arc::new(MemoryStore::new());
-    let store = CachedStore::new(Remote(Arc::clone(&shared)), 1 << 20, Duration::from_secs(60));
+    let store = CachedStore::new(Remote(Arc::clone(&shared)), 1 << 20, Duration::from_mins(1));
     let intent = Intent::new();
     shared.claim(&intent.claim()).await.expect("claimed");
     let began = Instant::now();

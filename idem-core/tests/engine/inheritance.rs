@@ -12,7 +12,7 @@ use proptest::prelude::*;
 
 use crate::support::confirming::{Confirming, LEVEL, TIMES_OUT};
 
-const WEEK: Duration = Duration::from_secs(7 * 86_400);
+const WEEK: Duration = Duration::from_hours(7 * 24);
 const ENGINE: Policy = Policy::new().durability(LEVEL).retention(WEEK);
 
 async fn run(engine: &Engine, policy: Policy, value: u32) -> Result<u32, ErrorKind> {

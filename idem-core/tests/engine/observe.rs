@@ -100,7 +100,7 @@ async fn times_and_sizes_are_measured() {
     close(LEASE_LEFT_SECONDS, (LEASE * 99 / 100).saturating_sub(body + millis(2)), millis(2));
     close(WAIT_SECONDS, body, millis(250));
     // Ages use the wall clock, which is not paused.
-    close(DUPLICATE_AGE_SECONDS, Duration::ZERO, Duration::from_secs(60));
+    close(DUPLICATE_AGE_SECONDS, Duration::ZERO, Duration::from_mins(1));
     assert_eq!(measured.values(RESULT_BYTES, &[]), [1.0]);
     assert_eq!(measured.values(STORE_SECONDS, &[("op", "complete")]).len(), 1);
     assert!(measured.values(STORE_SECONDS, &[("op", "claim")]).len() > 2);
@@ -135,10 +135,10 @@ async fn a_duplicate_counts_as_late_after_three_quarters_of_its_retention() {
         call.run(async |_| Ok::<_, Error>(())).await.expect("it runs or is replayed");
         Measured::take(&snapshotter).count(LATE_DUPLICATES, &[("operation", OPERATION)])
     };
-    assert_eq!(late(Duration::from_secs(3600)).await, 0, "the first call is not a duplicate");
+    assert_eq!(late(Duration::from_hours(1)).await, 0, "the first call is not a duplicate");
     // Ages use the wall clock, whereas records expire by tokio's clock, which is paused.
     std::thread::sleep(Duration::from_millis(20));
-    assert_eq!(late(Duration::from_secs(3600)).await, 0);
+    assert_eq!(late(Duration::from_hours(1)).await, 0);
     assert_eq!(late(Duration::from_millis(20)).await, 1);
 }
 
@@ -227,7 +227,7 @@ async fn a_recorder_that_is_installed_later_receives_subsequent_metrics() {
 
 #[tokio::test(start_paused = true)]
 async fn the_sampler_counts_records_by_status_and_resets_when_they_expire() {
-    const INTERVAL: Duration = Duration::from_secs(60);
+    const INTERVAL: Duration = Duration::from_mins(1);
     let recorder = DebuggingRecorder::new();
     let snapshotter = recorder.snapshotter();
     let _recording = metrics::set_default_local_recorder(&recorder);
@@ -258,7 +258,7 @@ async fn the_sampler_counts_records_by_status_and_resets_when_they_expire() {
     assert_eq!(oldest(&measured), Some(0.0));
 
     // A crashed record is retained for a week.
-    sleep(Duration::from_secs(9 * 24 * 3600)).await;
+    sleep(Duration::from_hours(9 * 24)).await;
     let measured = snapshot();
     assert_eq!((records(&measured, "completed"), records(&measured, "released")), (Some(0.0), Some(0.0)));
 
@@ -266,7 +266,7 @@ async fn the_sampler_counts_records_by_status_and_resets_when_they_expire() {
     sleep(Duration::from_secs(1)).await;
     snapshot();
     sleep(INTERVAL * 2).await;
-    assert!(snapshot().values(STORE_SECONDS, &[("op", "list")]).is_empty());
+    assert_eq!(snapshot().values(STORE_SECONDS, &[("op", "list")]), [0.0; 0]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -299,7 +299,7 @@ async fn the_sampler_reports_the_oldest_running_body_and_the_most_attempts() {
 
 #[tokio::test(start_paused = true)]
 async fn the_sampler_retries_a_failed_page_before_it_restarts_the_listing() {
-    const INTERVAL: Duration = Duration::from_secs(3600);
+    const INTERVAL: Duration = Duration::from_hours(1);
     let store = Watched::new();
     let engine = store.engine(POLICY);
     for (failures, until_exported) in [(3, Duration::from_secs(3)), (4, Duration::from_secs(3) + INTERVAL)] {

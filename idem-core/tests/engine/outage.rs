@@ -392,7 +392,7 @@ async fn a_renewer_with_nothing_to_do_is_never_late() {
     let engine = Unreliable::default().engine(POLICY);
     for _ in 0..5 {
         runs_now(&engine).await;
-        sleep(Duration::from_secs(120)).await;
+        sleep(Duration::from_mins(2)).await;
     }
     let lags = Measured::take(&snapshotter).values(RENEWER_LAG_SECONDS, &[]);
     assert!(lags.iter().all(|lag| *lag < 1.0), "{lags:?}");

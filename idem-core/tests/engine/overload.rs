@@ -287,7 +287,7 @@ async fn a_full_budget_refuses_new_claims_and_drops_no_result() {
     call(engine.clone(), 0, Duration::ZERO).await.unwrap_err();
     sleep(2 * SECOND).await;
     assert!(ran_once(&call(engine.clone(), 0, Duration::ZERO).await));
-    assert!(engine.unresolved("large", Duration::ZERO).await.unwrap().is_empty());
+    assert_eq!(engine.unresolved("large", Duration::ZERO).await.unwrap(), []);
     assert_eq!(server.records().await, 301);
 }
 

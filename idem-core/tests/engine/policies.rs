@@ -52,7 +52,7 @@ async fn a_waiting_call_fails_with_a_conflict_at_its_limit() {
     let snapshotter = recorder.snapshotter();
     let _recording = metrics::set_default_local_recorder(&recorder);
     let engine = Watched::new().engine(WAITING);
-    let holder = run_for(job(&engine), Duration::from_secs(60));
+    let holder = run_for(job(&engine), Duration::from_mins(1));
     let waiter = async {
         sleep(Duration::from_secs(1)).await;
         let began = Instant::now();
@@ -212,7 +212,7 @@ async fn shutdown_counts_unfinished_calls_and_leaves_their_claims_to_expire() {
     let store = Watched::new();
     let engine = store.engine(POLICY);
     let began = Instant::now();
-    let running = timeout(Duration::from_secs(5), run_for(job(&engine), Duration::from_secs(60)));
+    let running = timeout(Duration::from_secs(5), run_for(job(&engine), Duration::from_mins(1)));
     let closing = async {
         sleep(Duration::from_secs(1)).await;
         engine.shutdown(Duration::from_secs(3)).await

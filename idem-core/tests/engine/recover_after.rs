@@ -27,7 +27,7 @@ use crate::support::watched::{Fault, Watched, inject};
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
-const DELAY: Duration = Duration::from_secs(5 * 60);
+const DELAY: Duration = Duration::from_mins(5);
 /// The default lease, the 2 ms by which a store rounds it up, and `DELAY`.
 const WAIT: Duration = Duration::from_millis(330_002);
 

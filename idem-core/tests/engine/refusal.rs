@@ -339,7 +339,7 @@ async fn the_wait_for_admission_is_measured() {
     let waits = || Measured::take(&recorder.snapshotter()).values(ADMISSION_WAIT_SECONDS, &[("operation", "job")]);
     let engine = Server::new(1, 2).engine(Policy::new());
     results(burst(&engine, 0..10, Duration::ZERO)).await;
-    assert!(waits().is_empty());
+    assert_eq!(waits(), [0.0; 0]);
     results(burst(&engine, 10..510, Duration::ZERO)).await;
     let longest = waits().into_iter().fold(0.0, f64::max);
     assert!((1.0..2.0).contains(&longest), "{longest}");

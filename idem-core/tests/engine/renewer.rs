@@ -154,7 +154,7 @@ impl Recorder for LeasesLost {
     fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
 
     fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
-        if key.name() == LEASES_LOST { Counter::from_arc(Arc::clone(&self.0)) } else { Counter::noop() }
+        if key.name() == LEASES_LOST { Counter::from_arc(Arc::<AtomicU64>::clone(&self.0)) } else { Counter::noop() }
     }
 
     fn register_gauge(&self, _: &Key, _: &Metadata<'_>) -> Gauge {

@@ -65,7 +65,7 @@ async fn only_the_last_reject_predicate_frees_the_key() {
 
 #[tokio::test(start_paused = true)]
 async fn the_longest_delay_of_a_lookup_applies() {
-    const HOUR: Duration = Duration::from_secs(3600);
+    const HOUR: Duration = Duration::from_hours(1);
     for [first, second] in [[HOUR, Duration::ZERO], [Duration::ZERO, HOUR]] {
         let engine = Engine::in_memory();
         let pay = async || {

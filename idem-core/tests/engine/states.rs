@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
 const LEASE: Duration = Duration::from_secs(3);
-const POLICY: Policy = Policy::new().lease(LEASE).retention(Duration::from_secs(3600)).valid();
+const POLICY: Policy = Policy::new().lease(LEASE).retention(Duration::from_hours(1)).valid();
 const REFUSING: Policy = POLICY.on_crash(OnCrash::Refuse);
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, thiserror::Error)]
@@ -105,7 +105,7 @@ async fn under_refuse_nothing_runs_after_a_crash_until_it_is_resolved() {
     assert!(error.may_have_run() && !error.is_retryable());
     assert_eq!(error.status(), 409);
     // The key stays blocked beyond the retention, whatever the caller's policy.
-    sleep(Duration::from_secs(6 * 86_400)).await;
+    sleep(Duration::from_hours(6 * 24)).await;
     let rerunning = engine.operation("pay").policy(POLICY).key("k").fingerprint(&());
     assert_eq!(attempt(rerunning).await, Err(ErrorKind::UnknownOutcome));
     assert_eq!(status(&engine).await, (Status::Unknown, fence));
@@ -113,7 +113,7 @@ async fn under_refuse_nothing_runs_after_a_crash_until_it_is_resolved() {
     let mut unresolved = engine.unresolved("pay", Duration::ZERO).await.expect("a reply");
     let (found, known) = unresolved.remove(0);
     assert_eq!((&found, known.fence, unresolved.len()), (&identity(), fence, 0));
-    assert!(engine.unresolved("pa", Duration::ZERO).await.expect("a reply").is_empty());
+    assert_eq!(engine.unresolved("pa", Duration::ZERO).await.expect("a reply"), []);
     assert_eq!(engine.resolve(&found, Fence::new(7)).completed(&9_u32).await.expect("a reply"), ResolveReply::Changed);
     for _ in 0..2 {
         assert_eq!(engine.resolve(&found, fence).completed(&9_u32).await.expect("a reply"), ResolveReply::Resolved);
@@ -311,7 +311,7 @@ async fn forget_frees_a_running_key_only_if_it_is_expected_to_be_running() {
 
 #[tokio::test(start_paused = true)]
 async fn a_released_attempt_is_remembered_for_the_retention() {
-    let engine = engine(POLICY.retention(Duration::from_secs(60)));
+    let engine = engine(POLICY.retention(Duration::from_mins(1)));
     for (wait, expected) in [(Duration::ZERO, 1), (Duration::from_secs(59), 2), (Duration::from_secs(61), 1)] {
         sleep(wait).await;
         let number = Arc::new(AtomicU32::new(0));
@@ -388,6 +388,6 @@ async fn a_crash_that_an_operator_freed_is_remembered_beyond_the_retention() {
     let engine = engine(REFUSING.retention(Duration::from_millis(1)));
     crashes(pay(&engine)).await;
     free(&engine, false).await;
-    sleep(Duration::from_secs(86_400)).await;
+    sleep(Duration::from_hours(24)).await;
     assert_eq!(attempt(pay(&engine)).await, Ok((1, true)));
 }

@@ -25,7 +25,7 @@ fn report(bytes: usize) -> String {
 async fn replayed_size(engine: &Engine, bytes: usize) -> Result<usize, ErrorKind> {
     let call = || engine.operation("reports").key(&bytes);
     assert_eq!(call().run(async |_| Ok::<_, Error>(report(bytes))).await.expect("it runs"), report(bytes));
-    tokio::time::sleep(Duration::from_secs(120)).await;
+    tokio::time::sleep(Duration::from_mins(2)).await;
     let duplicate = call().run(async |_| -> Result<String, Error> { panic!("it ran again") }).await;
     duplicate.map(|report| report.len() + 2).map_err(|error| error.kind())
 }

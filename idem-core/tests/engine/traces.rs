@@ -108,7 +108,7 @@ async fn a_call_without_an_engine_logs_how_to_install_one() {
 
 #[tokio::test(start_paused = true)]
 async fn a_failing_sampler_warns_once_until_it_recovers() {
-    const INTERVAL: Duration = Duration::from_secs(60);
+    const INTERVAL: Duration = Duration::from_mins(1);
     let (traced, _tracing) = Traced::begin();
     let store = Watched::new();
     let engine = store.engine(POLICY);

@@ -95,7 +95,7 @@ async fn an_error_of_the_body_is_returned_and_leaves_nothing() {
     let mut tx = db.begin();
     let error = pay(&engine, 5).run_in(&mut tx, async |_, _| Err::<u32, _>(anyhow("declined"))).await;
     assert_eq!(error.expect_err("the body's error").to_string(), "declined");
-    assert!(tx.written.is_empty());
+    assert_eq!(tx.written, []);
 }
 
 #[tokio::test]
@@ -153,7 +153,7 @@ async fn a_body_has_an_attempt_without_a_lease() {
     let db = Db::default();
     let body = async |_: &mut Tx<'_>, attempt: Attempt| {
         assert!(attempt.is_protected() && attempt.loss().is_none());
-        assert!(attempt.remaining() > Duration::from_secs(365 * 86_400));
+        assert!(attempt.remaining() > Duration::from_hours(365 * 24));
         assert_eq!(engine.shutdown(Duration::ZERO).await, 1, "it counts as running");
         Ok::<_, Error>(Attempt::current().number())
     };
@@ -166,7 +166,7 @@ async fn a_policy_that_transactions_do_not_support_fails_before_the_body_runs() 
     let db = Db::default();
     for policy in [
         Policy::new().max_attempts(3.try_into().expect("not zero")),
-        Policy::inherit().max_run(Duration::from_secs(60)),
+        Policy::inherit().max_run(Duration::from_mins(1)),
         Policy::inherit().cancel_on(Loss::Expired),
         Policy::new().durability(crate::support::confirming::LEVEL),
     ] {
@@ -178,7 +178,7 @@ async fn a_policy_that_transactions_do_not_support_fails_before_the_body_runs() 
 
 #[tokio::test]
 async fn the_engines_max_run_and_cancel_on_are_ignored_and_never_cancel_is_accepted() {
-    let limited = Policy::new().max_run(Duration::from_secs(60)).cancel_on(Loss::Expired);
+    let limited = Policy::new().max_run(Duration::from_mins(1)).cancel_on(Loss::Expired);
     let engine = Engine::builder(idem_core::MemoryStore::new()).policy(limited).build().expect("a valid policy");
     let db = Db::default();
     for own in [Policy::inherit(), Policy::new(), Policy::inherit().never_cancel(), Policy::new().cancel_on(Loss::Lost)]
@@ -196,7 +196,7 @@ async fn a_call_that_may_run_without_a_key_leaves_no_record() {
     let call = engine.operation("payments.capture").policy(Policy::new().run_without_key()).key(&None::<&str>);
     let outcome: Result<Outcome<u32>, Error> = call.run_in(&mut tx, async |_, _| Ok(5.into())).await;
     assert!(!outcome.expect("it runs").is_recorded());
-    assert!(tx.written.is_empty());
+    assert_eq!(tx.written, []);
 }
 
 /// Gives these replies to claims, and then finds the key free.

@@ -128,7 +128,7 @@ impl HttpBody for WithContentLength {
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.length.map(SizeHint::with_exact).unwrap_or_default()
+        self.length.map_or_default(SizeHint::with_exact)
     }
 }
 

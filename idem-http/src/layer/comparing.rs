@@ -80,7 +80,7 @@ impl<N> IdempotencyLayer<N> {
 
 /// # Other routers
 impl<N> IdempotencyLayer<N> {
-    /// Supplies the original URI, for routers other than axum 0.8 and actix-web.
+    /// Supplies the original URI, for routers other than axum and actix-web.
     ///
     /// `find` returns the URI with any prefix that a nested router has stripped.
     ///
@@ -88,23 +88,20 @@ impl<N> IdempotencyLayer<N> {
     /// have stored one before you set the option. Don't use one [`name`](Self::name) for both `/a` and a nested `/b/a`,
     /// or a request for `/b/a` can get the response to `/a`.
     ///
-    /// # axum 0.7
-    ///
-    /// **With axum 0.7, set this option.** Otherwise the layer sees only the stripped path, and cannot distinguish
-    /// nested routers.
-    ///
     /// ```
-    /// # use axum07 as axum;
-    /// use axum::extract::OriginalUri;
     /// use idem::{Engine, http::IdempotencyLayer};
+    ///
+    /// /// Inserted by your router, before it strips a prefix.
+    /// #[derive(Clone)]
+    /// struct FullUri(http::Uri);
     ///
     /// let layer = IdempotencyLayer::shared(&Engine::in_memory())
     ///     .name("api")
-    ///     .route(|request| request.extensions.get().map(|OriginalUri(uri)| uri));
+    ///     .route(|request| request.extensions.get().map(|FullUri(uri)| uri));
     /// ```
     ///
     /// While you roll this option out, a process without it responds with 422 to a duplicate whose record has the
-    /// prefix. After you upgrade to axum 0.8, keep the option until the records from before you added it have expired.
+    /// prefix. If you move to axum, keep the option until the records from before you added it have expired.
     #[must_use]
     pub fn route(self, find: impl Fn(&Parts) -> Option<&Uri> + Send + Sync + 'static) -> Self {
         self.with(|config| config.route = Some(Arc::new(find)))

@@ -66,7 +66,6 @@ fn the_response_of_an_error_can_carry_a_verdict() {
 }
 
 #[test]
-#[cfg(not(old_clients))] // an error has no mappers before actix-web 4.15
 fn an_error_with_a_response_mapper_keeps_its_response() {
     use actix_web::http::header::{HeaderValue, VARY};
 

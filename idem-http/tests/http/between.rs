@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 use crate::direct::{call, counter, post, shared};
 use crate::support::on_both;
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 /// A rate limit, a timeout and a panic handler.
 async fn middleware(request: Request, next: Next) -> Response {

@@ -201,7 +201,7 @@ async fn the_scope_of_a_clients_key_is_not_required_of_nested_calls() {
 async fn a_layers_retention_is_required_of_a_payment_with_and_without_a_header() {
     idem::test_engine!();
     let engine = Engine::current();
-    let policy = idem::Policy::inherit().retention(std::time::Duration::from_secs(30 * 86_400));
+    let policy = idem::Policy::inherit().retention(std::time::Duration::from_hours(30 * 24));
     let layer = IdempotencyLayer::new(&engine, |_| Some("acme")).name("orders").policy(policy);
     let app = Router::new().fallback(async || charge(1).await.map(drop).map_err(Problem::from)).layer(layer);
     for request in [Request::post("/").header("idempotency-key", "1"), Request::post("/")] {

@@ -57,7 +57,7 @@ async fn the_client_retries_only_retryable_responses_and_reuses_its_key() {
 #[tokio::test]
 async fn without_a_budget_the_client_does_not_retry() {
     let service = serve(Router::new().route("/", post(async || StatusCode::SERVICE_UNAVAILABLE))).await;
-    let none = TpsBudget::new(Duration::from_secs(60), 0, 0.0);
+    let none = TpsBudget::new(Duration::from_mins(1), 0, 0.0);
     let sent = tokio::time::timeout(Duration::from_secs(20), send(service.client.post(&service.url), &none)).await;
     assert_eq!(sent.expect("at once").expect("a response").0, 503);
 }

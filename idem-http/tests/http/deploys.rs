@@ -15,7 +15,7 @@ use crate::direct::{app, call, counter, post, shared};
 use crate::nesting::per;
 use crate::support::{Answer, LONG, on_both};
 
-const WEEK: Policy = Policy::new().retention(Duration::from_secs(7 * 86_400));
+const WEEK: Policy = Policy::new().retention(Duration::from_hours(7 * 24));
 const WAIT: Policy = Policy::new().on_conflict(OnConflict::Wait(LONG));
 
 async fn ask(app: &Router) -> Answer {

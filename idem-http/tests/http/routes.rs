@@ -1,11 +1,11 @@
-//! Records and round trips across versions of axum and ways of mounting a router.
+//! Records and round trips across routers and ways of mounting them.
 
 use std::future::{Ready, ready};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
 use axum::Router;
-use axum07::extract::OriginalUri;
+use axum::extract::OriginalUri;
 use idem::Policy;
 use idem::http::IdempotencyLayer;
 use test_support::{Command, Monitor, RedisServer};
@@ -16,8 +16,13 @@ use crate::support::{engine, redis};
 
 const PATHS: [&str; 3] = ["/charges", "/charges/7/capture", "/charges/7/files/a/b"];
 
+#[derive(Clone)]
+struct FullUri(http::Uri);
+
 fn routed(layer: &IdempotencyLayer) -> IdempotencyLayer {
-    layer.clone().route(|r| r.extensions.get().map(|OriginalUri(uri)| uri))
+    layer
+        .clone()
+        .route(|r| r.extensions.get().map(|FullUri(uri)| uri).or(r.extensions.get().map(|OriginalUri(uri)| uri)))
 }
 
 /// Builds versions of one service, which respond with the number of the run.
@@ -30,15 +35,16 @@ impl Versions {
         move || ready((runs.fetch_add(1, SeqCst) + 1).to_string())
     }
 
-    fn axum07(&self, layer: IdempotencyLayer) -> Router {
-        let handler = || axum07::routing::post(self.handler());
-        let routes = axum07::Router::new().route("/", handler()).route("/:id/capture", handler());
-        let routes = routes.route("/:id/files/*path", handler()).route_layer(layer);
-        let app = axum07::Router::new().nest("/charges", routes.clone()).nest("/refunds", routes);
+    /// A router that strips the first segment of the path, and that idem does not know.
+    fn other(&self, layer: &IdempotencyLayer) -> Router {
+        let routes = layer.layer(self.routes());
         Router::new().fallback(|mut request: axum::extract::Request| {
-            // Remove what axum 0.8 has added.
+            let full = request.uri().clone();
+            let rest = full.path().splitn(3, '/').nth(2).unwrap_or_default();
+            *request.uri_mut() = format!("/{rest}").parse().expect("a path");
             request.extensions_mut().clear();
-            app.oneshot(request)
+            request.extensions_mut().insert(FullUri(full));
+            routes.oneshot(request)
         })
     }
 
@@ -47,7 +53,7 @@ impl Versions {
         Router::new().route("/", handler()).route("/{id}/capture", handler()).route("/{id}/files/{*path}", handler())
     }
 
-    fn axum08(&self, layer: IdempotencyLayer) -> Router {
+    fn axum(&self, layer: IdempotencyLayer) -> Router {
         let routes = self.routes().route_layer(layer);
         Router::new().nest("/charges", routes.clone()).nest("/refunds", routes)
     }
@@ -55,7 +61,7 @@ impl Versions {
     fn mountings(&self, layer: &IdempotencyLayer) -> [Router; 6] {
         let nested = Router::new().nest("/charges", self.routes());
         [
-            self.axum08(layer.clone()),
+            self.axum(layer.clone()),
             Router::new().nest_service("/charges", self.routes().layer(layer.clone())),
             nested.clone().layer(layer.clone()),
             nested.clone().route_layer(layer.clone()),
@@ -72,11 +78,11 @@ async fn assert_runs_once(path: &str, versions: [&Router; 2]) {
 }
 
 #[tokio::test]
-async fn nested_routers_of_axum_07_share_no_response() {
+async fn nested_routes_of_another_router_share_no_response() {
     let versions = Versions::default();
     let layer = shared();
-    let old = versions.axum07(routed(&layer));
-    let new = versions.axum08(layer);
+    let old = versions.other(&routed(&layer));
+    let new = versions.axum(layer);
     for app in [&old, &old, &new] {
         assert_eq!(call(app, post("/charges"), "").await.text(), "1");
         call(app, post("/refunds"), "").await.assert_problem(422, "mismatch");
@@ -87,18 +93,18 @@ async fn nested_routers_of_axum_07_share_no_response() {
 async fn records_written_without_the_prefix_replay_once_the_layer_has_route() {
     for path in PATHS {
         let (versions, layer) = (Versions::default(), shared());
-        for later in [versions.axum07(routed(&layer)), versions.axum08(routed(&layer))] {
-            assert_runs_once(path, [&versions.axum07(layer.clone()), &later]).await;
+        for later in [versions.other(&routed(&layer)), versions.axum(routed(&layer))] {
+            assert_runs_once(path, [&versions.other(&layer), &later]).await;
         }
     }
 }
 
 #[tokio::test]
-async fn an_upgrade_from_axum_07_to_08_can_be_rolled_out_and_back() {
+async fn a_move_from_another_router_to_axum_can_be_rolled_out_and_back() {
     for path in PATHS {
         for (from, to) in [(0, 1), (1, 0)] {
             let (versions, layer) = (Versions::default(), shared());
-            let steps = [versions.axum07(routed(&layer)), versions.axum08(layer)];
+            let steps = [versions.other(&routed(&layer)), versions.axum(layer)];
             assert_runs_once(path, [&steps[from], &steps[to]]).await;
         }
     }

@@ -16,7 +16,7 @@ use tower_http::compression::CompressionLayer;
 use crate::direct::{KEY, call, counter, shared};
 use crate::support::{LONG, engine, eventually, redis};
 
-const DAY: Duration = Duration::from_secs(86_400);
+const DAY: Duration = Duration::from_hours(24);
 
 fn delivery(uri: &str) -> Builder {
     Request::post(uri).header("webhook-id", "msg_1")

@@ -1,19 +1,18 @@
-//! A call's own transaction on a pool of sqlx, with only the API of 0.8.2.
+//! A call's own transaction on a pool of sqlx.
 //!
 //! sqlx must count the transaction, or a `begin` in the body would not be a savepoint. Its `Transaction` cannot own the
-//! connection, though, because that type cannot close it. In 0.8.4 to 0.8.6, a cancelled `begin` would also return the
-//! connection to the pool inside a transaction.
+//! connection, though, because that type cannot close it.
 
 use std::task::{Context, Waker};
 use std::{mem, ptr};
 
 use idem_core::store::Pool;
+use sqlx::pool::PoolConnection;
+use sqlx::postgres::PgTransactionManager;
+use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection, PgPool, Postgres, Row};
+use sqlx_core::transaction::TransactionManager;
 
-use super::driver::pool::PoolConnection;
-use super::driver::postgres::PgTransactionManager;
-use super::driver::{Connection, Executor, PgConnection, PgPool, Postgres, Row};
-use super::sqlx::convert;
-use super::{Sqlx, TransactionManager, trusted};
+use super::sqlx::{Sqlx, convert};
 use crate::error::PostgresError;
 use crate::transaction::owned::Owned;
 use crate::transaction::owned::session::Session;
@@ -81,7 +80,7 @@ impl Session for Checkout {
     }
 
     async fn query_flag(&mut self, sql: &str) -> Result<bool, PostgresError> {
-        self.connection().fetch_one(trusted(sql)).await.and_then(|row| row.try_get(0)).map_err(convert)
+        self.connection().fetch_one(AssertSqlSafe(sql)).await.and_then(|row| row.try_get(0)).map_err(convert)
     }
 
     /// If the connection were dropped instead, sqlx would ping it in a task that has no timeout.

@@ -1,5 +1,6 @@
 //! Shares the store's connections so that new claims cannot starve running calls.
 
+use std::mem::DropGuard;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -48,22 +49,6 @@ pub(super) struct Admission {
     waiting: watch::Sender<usize>,
 }
 
-/// Counts a request as waiting until it is dropped.
-struct Waiting<'a>(&'a watch::Sender<usize>);
-
-impl<'a> Waiting<'a> {
-    fn new(count: &'a watch::Sender<usize>) -> Self {
-        count.send_modify(|count| *count += 1);
-        Self(count)
-    }
-}
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        self.0.send_modify(|count| *count -= 1);
-    }
-}
-
 impl Admission {
     pub(super) fn new(connections: usize) -> Self {
         let claims = connections - (connections / 4).max(2);
@@ -90,7 +75,8 @@ impl Admission {
         queued_at: Instant,
         store_timeout: Duration,
     ) -> Option<Permits> {
-        let _waiting = Waiting::new(&self.waiting);
+        self.waiting.send_modify(|count| *count += 1);
+        let _waiting = DropGuard::new(&self.waiting, |waiting| waiting.send_modify(|count| *count -= 1));
         let queues = &self.queues[priority.queue()..];
         // Shed a claim before the engine abandons it, which would have to release it in case it was written.
         let limit = match priority {

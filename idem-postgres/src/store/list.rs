@@ -28,7 +28,7 @@ pub(super) async fn page(connections: &Connections, request: &List) -> Result<Pa
     let from = request.from.map_or(0, |Cursor(block)| block);
     let next = from.saturating_add(BLOCKS_PER_PAGE);
     let blocks = Fields::first(connections.read(BLOCKS, &[]).await?).count()?;
-    let prefix = request.name.as_deref().map(Identity::prefix_of).unwrap_or_default();
+    let prefix = request.name.as_deref().map_or_default(Identity::prefix_of);
     let mut found = Vec::new();
     for row in connections.read(LIST, &[&format!("({from},0)"), &format!("({next},0)"), &prefix]).await? {
         let mut fields = Fields(row.into());

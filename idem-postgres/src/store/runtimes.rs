@@ -11,7 +11,7 @@ use std::task::Poll;
 use idem_core::store::shared_runtime;
 use tokio::runtime::{Handle, Id, RuntimeFlavor};
 
-use crate::drivers::pool::SqlxPool;
+use super::pool::Pool;
 
 /// The return of a connection to its pool. Another thread can cancel it by dropping the future.
 type Release = Mutex<Option<Pin<Box<dyn Future<Output = ()> + Send>>>>;
@@ -28,7 +28,7 @@ pub(super) struct Runtimes {
 
 impl Runtimes {
     /// Returns the caller's runtime, or idem's own for a current-thread runtime that shares the store.
-    pub(super) fn choose(&self, pool: &dyn SqlxPool) -> Handle {
+    pub(super) fn choose(&self, pool: &Pool) -> Handle {
         let caller = Handle::current();
         let (first, flavor) = self.first.get_or_init(|| (caller.id(), caller.runtime_flavor()));
         if *first != caller.id() && self.sharing.get().is_none() {
@@ -60,7 +60,7 @@ impl Runtimes {
     }
 
     /// Discards the connections that the first runtime is not using, if it has a single thread.
-    fn begin_sharing(&self, is_first_single_threaded: bool, pool: &dyn SqlxPool) {
+    fn begin_sharing(&self, is_first_single_threaded: bool, pool: &Pool) {
         // Held until `sharing` is set, so that each release is either listed here or finds itself misplaced.
         let mut releases = lock(&self.releases);
         self.sharing.get_or_init(|| {

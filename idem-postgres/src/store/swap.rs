@@ -45,7 +45,7 @@ const READ: &str = "
     FROM idem_records WHERE identity = convert_from($1, 'UTF8')";
 
 /// How long to use [`INLINE`] before checking whether the schema has been upgraded.
-const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
+const RECHECK_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The row that a decision is based on.
 #[derive(Default)]
@@ -62,7 +62,7 @@ impl Expected {
         // The real TTL is unknown, so use a placeholder of 1 ms. Renewing or completing one's own claim does not depend
         // on the TTL.
         let live = record.map(|record| (record.clone(), 1));
-        Self { version: record.map(Record::to_bytes).unwrap_or_default(), live, is_assumed: true }
+        Self { version: record.map_or_default(Record::to_bytes), live, is_assumed: true }
     }
 
     fn found(mut fields: Fields) -> Result<Self, StoreError> {

@@ -2,7 +2,6 @@
 
 use std::any::Any;
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::error::Error as StdError;
 use std::future::pending;
 use std::hash::BuildHasher as _;
@@ -165,7 +164,7 @@ impl<S: Source, E> Processor<'_, S, E> {
     }
 
     async fn handler_deadline(&self) -> Verdict {
-        let Some(limit) = self.handler_timeout else { return pending().await };
+        let Some(limit) = self.handler_timeout else { pending::<!>().await };
         sleep(limit).await;
         Verdict::Failure(Reason::new(Reason::MAX_FAILURES, format!("the handler timed out after {limit:?}"), None))
     }
@@ -184,8 +183,8 @@ impl<S: Source, E> Processor<'_, S, E> {
         lock(&self.unwritten).hasher().hash_one((&message.id, &message.key, &message.payload, history.to_string()))
     }
 
-    async fn keep_extending(&self, delivery: &Delivery<S::Receipt>) -> Infallible {
-        let Some(interval) = self.source.extend_interval() else { return pending().await };
+    async fn keep_extending(&self, delivery: &Delivery<S::Receipt>) -> ! {
+        let Some(interval) = self.source.extend_interval() else { pending::<!>().await };
         loop {
             sleep(interval).await;
             self.extend(delivery).await;
@@ -196,7 +195,7 @@ impl<S: Source, E> Processor<'_, S, E> {
     /// are waiting to start. If their timeout expired, another consumer would receive them and count a crash.
     pub(super) async fn extend_held(&self, admission: &Admission<S::Receipt>, last: Instant) {
         let due = self.source.extend_interval().and_then(|interval| last.checked_add(interval));
-        let Some(due) = due else { return pending().await };
+        let Some(due) = due else { pending::<!>().await };
         sleep_until(due).await;
         join_all(admission.held().map(|delivery| self.extend(delivery))).await;
     }

@@ -9,7 +9,7 @@ use crate::ages::oldest_handler;
 
 /// How long a partition is blocked before the first warning. Conflicts and short outages end sooner than this.
 const FIRST_WARNING: Duration = Duration::from_secs(10);
-const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+const WARNING_INTERVAL: Duration = Duration::from_mins(1);
 
 /// A partition that is blocked by a retried record. It counts as one running handler, so the alert for stuck handlers
 /// covers it.

@@ -18,7 +18,7 @@ use crate::source::Delivery;
 
 /// How long every record of a partition is watched after its previous owner may have crashed. A record is *watched* if
 /// its crashes are counted in the metadata of committed offsets, as the `checkpoint` module describes.
-const WATCH_PERIOD: Duration = Duration::from_secs(60);
+const WATCH_PERIOD: Duration = Duration::from_mins(1);
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct PartitionId {

@@ -1,7 +1,6 @@
 //! Polls the client on its own task, so that slow handlers and long retries never exceed `max.poll.interval.ms`.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::future::pending;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -59,7 +58,7 @@ impl<C: ClientContext + 'static> Poller<C> {
         let create = move || subscribe().map(|consumer| Arc::new(Client::new(consumer, handle.clone())));
         let mut client = create()?;
         let (current, weak) = watch::channel(Arc::downgrade(&client));
-        let mut check = Box::pin(check(open.clone()).then(|()| pending::<Infallible>()));
+        let mut check = Box::pin(check(open.clone()).then(|()| pending::<!>()));
         let task = tokio::spawn(async move {
             let fatal = loop {
                 let polled = tokio::select! {
@@ -109,11 +108,7 @@ impl<C: ClientContext + 'static> Poller<C> {
 }
 
 /// Runs until a fatal error. Rebalance callbacks run inside `recv`, so they cannot race with a pause or a resume.
-async fn poll<C: ClientContext + 'static>(
-    client: &Client<C>,
-    topic: &str,
-    uses_oauth: bool,
-) -> KafkaResult<Infallible> {
+async fn poll<C: ClientContext + 'static>(client: &Client<C>, topic: &str, uses_oauth: bool) -> KafkaResult<!> {
     let shared = &client.context().shared;
     let is_misconfigured = |error: &KafkaError| {
         // An outage of the OAuth token endpoint looks the same as wrong credentials.
@@ -177,7 +172,7 @@ fn store_idle_positions<C: ClientContext + 'static>(client: &Client<C>) {
 
 /// Checks the topics periodically, because with `group.protocol=consumer`, librdkafka reports neither a missing topic
 /// nor an empty first assignment.
-async fn check_topics<C: ClientContext + 'static>(client: &Arc<Client<C>>, route: &Route) -> Infallible {
+async fn check_topics<C: ClientContext + 'static>(client: &Arc<Client<C>>, route: &Route) -> ! {
     loop {
         for topic in route.subscription() {
             let requester = Arc::clone(client);

@@ -1,14 +1,14 @@
 //! Keeps the connection of a cancelled round out of the service's pool.
 
-use super::driver::pool::PoolConnection;
-use super::driver::{self as sqlx, PgConnection, PgPool, Postgres};
+use sqlx::pool::PoolConnection;
+use sqlx::{PgConnection, PgPool, Postgres};
 
 const PRESENT: &str = "only `finish` and `drop` take the connection";
 
 /// A connection that is detached from its pool and closed on drop, unless [`finish`](Self::finish) is called.
 ///
 /// sqlx would return it to the pool instead. It holds the connection's place there until the cancelled statement has
-/// ended, and sqlx 0.8.6 does not roll back a cancelled `begin`, so the next user would inherit the transaction.
+/// ended.
 pub(super) struct Checkout(Option<PoolConnection<Postgres>>);
 
 impl Checkout {

@@ -1,7 +1,7 @@
 //! Inserts a message in the caller's transaction.
 
-use super::driver::{self as sqlx, Connection as _, Executor as _, PgConnection};
 use crate::message::Message;
+use sqlx::{Connection as _, Executor as _, PgConnection};
 
 const INSERT: &str = "
     INSERT INTO idem_outbox (destination, message_id, key, payload, header_names, header_values)

@@ -5,11 +5,10 @@ use std::time::Duration;
 use tokio::sync::SetOnce;
 use tokio::time::timeout;
 
-use super::driver::{self as sqlx, Executor as _, PgConnection};
 use super::publish::{Report, publish};
 use super::rows::Row;
-use crate::outbox::LOG_TARGET;
 use crate::source::Publisher;
+use sqlx::{Executor as _, PgConnection};
 
 /// How often a round looks for a migration while it publishes. A faster round sends no query.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -55,7 +54,7 @@ async fn find_migration(tx: &mut PgConnection, finished: &SetOnce<()>) -> Result
             Ok(waiters) if waiters.is_empty() => {}
             Ok(_) => return Ok(true),
             Err(sqlx::Error::Database(error)) if error.code().as_deref() == Some(NO_PRIVILEGE) => {
-                tracing::warn!(target: LOG_TARGET, %error, "the outbox relay cannot check for waiting migrations");
+                tracing::warn!(target: "idem_queue::outbox::relay", %error, "the outbox relay cannot check for waiting migrations");
                 tx.execute(UNDO).await?;
                 break;
             }

@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::driver::{self as sqlx, PgConnection};
 use super::rows::{self, OrderKey, Row};
+use sqlx::PgConnection;
 
 pub(super) const MAX_ROWS: usize = 100;
 const MAX_BYTES: i64 = 1 << 20;

@@ -2,11 +2,11 @@
 
 use std::collections::HashMap;
 
-use super::driver::postgres::PgRow;
-use super::driver::{self as sqlx, PgConnection, Row as _};
 use crate::backoff::Backoff;
 use crate::error::QueueError;
 use crate::message::Message;
+use sqlx::postgres::PgRow;
+use sqlx::{PgConnection, Row as _};
 
 const STATES: &str = "
     SELECT id, sha256(sha256(key) || textsend(destination)), retry_at <= now(),

@@ -178,7 +178,7 @@ async fn a_short_unclassified_outage_among_successes_dead_letters_nothing() {
     let handler = json(|n: u32| fail_if(n.is_multiple_of(10) && Instant::now() < recovery, AppError::Failed));
     let rules = idem_queue::Rules::new().backoff(ms(10), ms(1000));
     Consumer::new(queue.clone()).rules(rules).run(handler, queue.settled(400)).await.unwrap();
-    assert!(queue.state().dead.is_empty());
+    assert_eq!(queue.state().dead, [""; 0]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -224,7 +224,7 @@ async fn an_idle_consumer_does_not_hide_the_oldest_handler() {
 #[tokio::test(start_paused = true)]
 async fn a_recorder_of_metrics_0_25_receives_the_consumers_metrics() {
     let recorder = PrometheusBuilder::new().build_recorder();
-    let _guard = metrics_025::set_default_local_recorder(&recorder);
+    let _guard = metrics::set_default_local_recorder(&recorder);
     let queue = Queue(Queue::of(3).0, "orders");
     queue.consumer().run(json(|n: u32| fail_if(n == 0, AppError::Invalid)), queue.settled(3)).await.unwrap();
     let text = recorder.handle().render();

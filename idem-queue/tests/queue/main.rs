@@ -44,7 +44,7 @@ async fn until(mut condition: impl AsyncFnMut() -> bool) {
             sleep(ms(20)).await;
         }
     };
-    timeout(Duration::from_secs(120), waiting).await.expect("the condition did not hold in time");
+    timeout(Duration::from_mins(2), waiting).await.expect("the condition did not hold in time");
 }
 
 #[derive(Debug, thiserror::Error)]

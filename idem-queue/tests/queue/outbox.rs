@@ -15,7 +15,7 @@ use std::future::pending;
 use idem::Engine;
 use idem_queue::outbox::{Relay, SCHEMA, enqueue};
 use idem_queue::{Message, Publisher, QueueError, RedisStreamsPublisher};
-use sqlx::PgPool;
+use sqlx::{AssertSqlSafe, PgPool};
 use test_support::Postgres;
 
 use crate::redis_streams::{Streams, connect};
@@ -33,7 +33,7 @@ impl Outbox {
     async fn start() -> Option<Self> {
         let postgres = Postgres::start_or_skip(&[])?;
         let pool = PgPool::connect(&postgres.url()).await.unwrap();
-        sqlx::raw_sql(&SCHEMA.repeat(2)).execute(&pool).await.unwrap();
+        sqlx::raw_sql(AssertSqlSafe(SCHEMA.repeat(2))).execute(&pool).await.unwrap();
         Some(Self { pool, postgres, broker: Streams::start().await })
     }
 
@@ -50,11 +50,11 @@ impl Outbox {
     }
 
     async fn number(&self, query: &str) -> i64 {
-        sqlx::query_scalar(query).fetch_one(&self.pool).await.unwrap()
+        sqlx::query_scalar(AssertSqlSafe(query)).fetch_one(&self.pool).await.unwrap()
     }
 
     async fn execute(&self, sql: &str) {
-        sqlx::raw_sql(sql).execute(&self.pool).await.unwrap();
+        sqlx::raw_sql(AssertSqlSafe(sql)).execute(&self.pool).await.unwrap();
     }
 
     /// Relays to `publish` until at most `left` rows remain.
@@ -192,7 +192,6 @@ async fn a_backlog_of_failing_rows_does_not_starve_later_rows() {
     assert_eq!(outbox.rows().await, 150);
 }
 
-/// `release-check` also runs this on the lowest version of sqlx, because those before 0.8.6 leak one for each query.
 #[tokio::test]
 async fn a_relay_leaves_no_prepared_statement_behind() {
     let Some(outbox) = Outbox::start().await else { return };

@@ -186,7 +186,7 @@ fn a_dead_letter_keeps_the_causes_of_its_error() {
 fn a_requested_delay_is_a_minimum_of_at_most_an_hour_and_changes_no_count() {
     let decide = |rules: &Rules<AppError>, error, history: &mut History| rules.decide(&Err::<(), _>(error), history);
     let rules = app_rules().retry_after(|_| Some(Duration::MAX));
-    let hour = Disposition::Retry(Duration::from_secs(3600));
+    let hour = Disposition::Retry(Duration::from_hours(1));
     let history = &mut History::default();
     for error in [AppError::Unavailable, AppError::Unavailable, AppError::Failed, AppError::Failed] {
         assert_eq!(decide(&rules, error, history), hour);

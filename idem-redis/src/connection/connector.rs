@@ -25,7 +25,7 @@ const TICK: Duration = Duration::from_millis(100);
 const BLOCKED_TICK: Duration = Duration::from_millis(400);
 
 /// A backstop for requests without a timeout. The engine applies its own timeout to calls.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A connection that an error reply retires sooner than this indicates a fault, and a fault is remembered for this long.
 pub(super) const STABLE_AFTER: Duration = Duration::from_secs(10);

@@ -13,7 +13,7 @@ use crate::error::BuildError;
 const DEFAULT_KEEPALIVE: Duration = Duration::from_secs(30);
 
 /// Linux accepts at most 32,767 seconds.
-const MAX_KEEPALIVE: Duration = Duration::from_secs(9 * 3600);
+const MAX_KEEPALIVE: Duration = Duration::from_hours(9);
 
 /// The settings that a URL cannot express.
 #[derive(Clone, Default)]
@@ -26,7 +26,7 @@ pub(crate) struct Settings {
     #[cfg(feature = "credentials")]
     pub(crate) credentials: Option<super::credentials::Provider>,
     #[cfg(not(feature = "credentials"))]
-    pub(crate) credentials: Option<std::convert::Infallible>,
+    pub(crate) credentials: Option<!>,
 }
 
 impl Settings {

@@ -30,7 +30,7 @@ use crate::info::Info;
 /// How long after its timeout a wait may end. The server checks timeouts ten times per second by default.
 const OVERSHOOT: Duration = Duration::from_millis(250);
 /// An unused connection is closed after this time, before a firewall can drop it silently.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// How the wait that followed a write ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 use super::Presence::{Absent, Present, Unknown};
 use super::*;
 
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 fn info(run_id: &str, flushdb: u64) -> Info {
     Info(format!("run_id:{run_id}\ntotal_commands_processed:100\ncmdstat_flushdb:calls={flushdb},usec=1"))

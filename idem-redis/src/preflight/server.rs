@@ -35,7 +35,7 @@ impl Server {
         let mut server = Self { lacks_memory_permission, ..Self::default() };
         let deadline = Instant::now() + REWRITE_TIMEOUT;
         loop {
-            server.info = Info(query(&connection, &["INFO", "persistence"]).await?.map(text).unwrap_or_default());
+            server.info = Info(query(&connection, &["INFO", "persistence"]).await?.map_or_default(text));
             let is_set = |name| server.info.field(name) == Some("1");
             server.may_be_creating_aof =
                 is_set("aof_enabled") && (is_set("aof_rewrite_in_progress") || is_set("aof_rewrite_scheduled"));

@@ -24,7 +24,7 @@ pub(crate) async fn amend(route: &mut Route<'_>, key: &str, request: &Amend) -> 
         _ => return Err(RequestError::unexpected_reply()),
     });
     expected.extend(request.expected.fence().iter().flat_map(|fence| fence.to_text()));
-    let first = request.first_record().map(|first| first.to_bytes()).unwrap_or_default();
+    let first = request.first_record().map_or_default(|first| first.to_bytes());
     let token = request.token.to_text();
     let reply = AMEND.call(route, key, first.len(), |command| {
         command.arg(&expected).arg(&request.fence.to_text()).arg(&first[..]).arg(request.ttl).arg(request.is_ttl_exact);

@@ -91,7 +91,7 @@ async fn migration_marker(node: &Node, own: &[Range], keyspace: &Keyspace) -> Re
         Err(error) if error.is_denied() => {
             let [stats] = node.query([redis::cmd("INFO").arg("commandstats").take()], QUERY_TIMEOUT).await?;
             probe_slots(node, own, keyspace).await?;
-            Ok(field(&stats.map(text).unwrap_or_default(), "cmdstat_migrate").map(str::to_owned))
+            Ok(field(&stats.map_or_default(text), "cmdstat_migrate").map(str::to_owned))
         }
         Err(error) => Err(error),
     }

@@ -103,7 +103,7 @@ impl Member {
         Some(Self {
             address: Address { host, port: u16::try_from(*port).ok()? },
             hostname: metadata.remove("hostname").filter(|name| !name.is_empty()),
-            id: rest.first().cloned().map(text).unwrap_or_default(),
+            id: rest.first().cloned().map_or_default(text),
         })
     }
 }

@@ -69,7 +69,7 @@ fn open_existing_creates_nothing() {
     assert!(!db.path.exists());
     fs::write(&db.path, "").unwrap();
     assert!(SqliteStore::open_existing(&db.path).unwrap_err().to_string().contains("not an idem store"));
-    assert!(db.bytes().is_empty());
+    assert_eq!(db.bytes(), [0_u8; 0]);
     drop(db.store());
     SqliteStore::open_existing(&db.path).unwrap();
 }

@@ -118,7 +118,7 @@ fn why_not_replayed(index: usize, json: &str, accepting: &[&ObservedCall]) -> Op
         Err(reason) => {
             let today = call.written.as_ref().and_then(|written| written.result.as_ref());
             let retyped = today.and_then(|(_, today)| fields::retyped(json, today));
-            let retyped = retyped.map(|field| format!(" The type of {field} has changed.")).unwrap_or_default();
+            let retyped = retyped.map_or_default(|field| format!(" The type of {field} has changed."));
             Some(format!(
                 "a retry would fail with `Undecodable` (500), because the stored result is {reason}.{retyped} Undo any \
                  incompatible change, or convert old results with `EngineBuilder::migrate`."

@@ -307,11 +307,11 @@ fn names_the_crash_that_loses_a_spawned_side_effect() {
 fn a_retry_can_wait_for_a_lease_of_several_hours() {
     let waits = async |bank: &Bank| {
         while charge(bank, 1).await.is_err() {
-            sleep(Duration::from_secs(600)).await;
+            sleep(Duration::from_mins(10)).await;
         }
         Ok::<_, Error>(())
     };
-    let policy = Policy::new().lease(Duration::from_secs(5 * 3600));
+    let policy = Policy::new().lease(Duration::from_hours(5));
     let check = async |bank: &Bank, ()| assert_eq!(bank.entries(), ["charge"]);
     simulation().engine(|builder| builder.policy(policy)).explore(waits, check).unwrap();
 }

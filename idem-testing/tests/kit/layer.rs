@@ -106,7 +106,7 @@ async fn waits_for_a_protected_response_that_is_still_streaming() {
         let app = Router::new().route("/", route).layer(layer.clone()).with_state(bank.clone());
         let body = app.oneshot(keyed()).await.unwrap().into_body().collect().await.unwrap();
         assert_eq!(body.to_bytes(), "receipt");
-        tokio::time::sleep(Duration::from_secs(60)).await;
+        tokio::time::sleep(Duration::from_mins(1)).await;
         let counts = layer.counts();
         assert_eq!((bank.entries().len(), counts.duplicated, counts.diverged), (1, 1, diverged));
     }

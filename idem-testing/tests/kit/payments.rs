@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 use crate::bank::{Bank, assert_fails, simulation};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 const TWICE: &str = "left: 2";
 
 #[derive(Default)]
@@ -48,7 +48,7 @@ fn as_in_the_manual(pay: impl AsyncFn(&FakeBank) -> Result<()>) -> Result<usize,
 fn the_manual_has_this_bank_and_these_durations() {
     let source = include_str!("payments.rs");
     let bank = &source[source.find("struct FakeBank").unwrap()..source.find("\nfn as_in").unwrap()];
-    for text in [bank, "timeout(Duration::from_secs(10), ", ".delay(Duration::from_secs(60))"] {
+    for text in [bank, "timeout(Duration::from_secs(10), ", ".delay(Duration::from_mins(1))"] {
         assert!(include_str!("../../../docs/testing.md").contains(text), "{text}");
     }
 }

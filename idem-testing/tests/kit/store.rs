@@ -70,7 +70,7 @@ async fn loses_only_the_requested_record() {
 #[tokio::test(start_paused = true)]
 async fn a_record_that_was_lost_and_restored_is_listed_once() {
     let (engine, faults) = engine();
-    let minute = Duration::from_secs(60);
+    let minute = Duration::from_mins(1);
     faults.once(StoreRequest::Renew, StoreFault::LoseRecord);
     let hangs = engine.operation("pay").key("a").run(async |_| std::future::pending::<Result<(), Error>>().await);
     timeout(minute, hangs).await.unwrap_err();

@@ -118,7 +118,7 @@ async fn pay(bank: web::Data<Bank>) -> &'static str {
     // A crash can stop the previous worker while it holds the key. The simulation advances only its own thread's clock,
     // so let that lease expire on this one too.
     time::pause();
-    time::advance(Duration::from_secs(60)).await;
+    time::advance(Duration::from_mins(1)).await;
     time::resume();
     "retry"
 }

@@ -192,7 +192,7 @@ pub(super) fn classify(error: &PayError) -> ProviderReply {
 }
 
 fn for_payments(layer: IdempotencyLayer) -> IdempotencyLayer {
-    let month = Duration::from_secs(30 * 86_400);
+    let month = Duration::from_hours(30 * 24);
     layer.policy(Policy::inherit().at_most_once().retention(month))
 }
 

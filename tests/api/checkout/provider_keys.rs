@@ -68,7 +68,7 @@ async fn a_lookup_sees_the_old_key_and_changes_it_once() {
 
 #[tokio::test(start_paused = true)]
 async fn the_key_lasts_as_long_as_the_order_is_retried() {
-    const DAY: Duration = Duration::from_secs(86_400);
+    const DAY: Duration = Duration::from_hours(24);
     let engine = Engine::in_memory();
     let keys = RefCell::new(Vec::new());
     for error in [PayError::Declined].into_iter().chain(vec![PayError::Provider; 30]) {

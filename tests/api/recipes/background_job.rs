@@ -42,7 +42,7 @@ async fn a_duplicate_is_enqueued_again_only_while_the_original_runs() {
     assert_eq!(ENQUEUED.take(), [5]);
 
     perform(job).await.unwrap();
-    assert!(ENQUEUED.take().is_empty());
+    assert_eq!(ENQUEUED.take(), [0_u64; 0]);
     assert_eq!(DELIVERED.take(), [5]);
 }
 
@@ -60,7 +60,7 @@ async fn the_errors_of_the_body_are_left_to_the_runner() {
     for order in [UNDELIVERABLE, HUNG] {
         perform(Receipt { order }).await.unwrap_err();
     }
-    assert!(ENQUEUED.take().is_empty());
+    assert_eq!(ENQUEUED.take(), [0_u64; 0]);
 }
 
 #[cfg(feature = "testing")]
@@ -79,7 +79,7 @@ async fn a_job_that_lost_its_lease_is_left_to_the_runner() {
     };
     let (original, _) = tokio::join!(job(), takeover);
     assert_eq!(original.unwrap_err().downcast_ref().map(idem::Error::kind), Some(idem::ErrorKind::LeaseLost));
-    assert!(ENQUEUED.take().is_empty());
+    assert_eq!(ENQUEUED.take(), [0_u64; 0]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -15,7 +15,7 @@ use tower::ServiceExt as _;
 /// Returns a name that includes the attempt. It takes ten minutes.
 async fn build_export(tenant: u64, query: &str) -> anyhow::Result<String> {
     let attempt = Attempt::current().number();
-    sleep(Duration::from_secs(600)).await;
+    sleep(Duration::from_mins(10)).await;
     Ok(format!("/{tenant}/{query}/{attempt}"))
 }
 
@@ -81,7 +81,7 @@ async fn a_later_poll_gets_a_fresh_link_to_the_same_export() {
     idem::test_engine!();
     assert_eq!(submit(7, "orders").await, StatusCode::ACCEPTED);
     assert_eq!(final_status(7).await["url"], "/7/orders/1?expires=1h");
-    sleep(Duration::from_secs(48 * 3600)).await;
+    sleep(Duration::from_hours(2 * 24)).await;
     assert_eq!(submit(7, "orders").await, StatusCode::ACCEPTED);
     assert_eq!(poll(7).await["url"], "/7/orders/1?expires=49h");
 }

@@ -110,7 +110,7 @@ async fn an_idle_connection_is_kept_alive() {
 async fn the_clients_own_keepalive_is_kept() {
     let server = RedisServer::start().unwrap();
     let info: redis::ConnectionInfo = server.url().parse().unwrap();
-    let keepalive = redis::io::tcp::socket2::TcpKeepalive::new().with_time(Duration::from_secs(600));
+    let keepalive = redis::io::tcp::socket2::TcpKeepalive::new().with_time(Duration::from_mins(10));
     let settings = info.tcp_settings().clone().set_keepalive(keepalive);
     let _events = open_events(Client::open(info.set_tcp_settings(settings)).unwrap()).await.unwrap();
     let hundredths_until_probe = || super::keepalive::hundredths_until_probe(&server);

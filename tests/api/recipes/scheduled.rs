@@ -13,8 +13,8 @@ use idem::{OnUnrecorded, with_engine};
 use metrics_util::debugging::{DebugValue, DebuggingRecorder};
 use test_support::{RedisServer, expect_within};
 
-const MINUTE: Duration = Duration::from_secs(60);
-const HANGS: Option<Duration> = Some(Duration::from_secs(86_400));
+const MINUTE: Duration = Duration::from_mins(1);
+const HANGS: Option<Duration> = Some(Duration::from_hours(24));
 const FAILS: Option<Duration> = None;
 
 thread_local! {

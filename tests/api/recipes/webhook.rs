@@ -35,7 +35,7 @@ async fn only_a_handled_event_is_acknowledged() {
     };
     assert_eq!(tokio::join!(deliver("valid", "503"), overlapping), (503, 503));
     assert_eq!(deliver("valid", "204").await, 204);
-    sleep(Duration::from_secs(29 * 86_400)).await;
+    sleep(Duration::from_hours(29 * 24)).await;
     assert_eq!((deliver("valid", "500").await, deliver("wrong", "204").await), (204, 401));
 }
 

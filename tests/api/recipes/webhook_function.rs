@@ -82,7 +82,7 @@ async fn only_a_handled_event_is_acknowledged() {
 
     erase().await;
     assert_eq!(deliver("paid").await, 204);
-    assert!(APPLIED.take().is_empty());
+    assert_eq!(APPLIED.take(), [""; 0]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -93,7 +93,7 @@ async fn a_nested_step_without_a_result_is_not_taken_for_a_handled_event() {
     issue_token("evt_1").await.unwrap();
     assert_eq!(deliver("nested").await, 503);
     assert!(log.text().contains("a webhook failed: tokens.issue: "), "{}", log.text());
-    assert!(APPLIED.take().is_empty());
+    assert_eq!(APPLIED.take(), [""; 0]);
 }
 
 #[tokio::test(start_paused = true)]

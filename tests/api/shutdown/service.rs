@@ -22,7 +22,7 @@ pub(crate) async fn check_deploys(example: &str, paths: [&str; 2], json: &str) {
         for (number, path) in paths.repeat(REQUESTS_PER_PATH).into_iter().enumerate() {
             sockets.push(post(&address, path, &format!("{prefix}-{number}"), json).await);
         }
-        expect_within(Duration::from_secs(60), || {
+        expect_within(Duration::from_mins(1), || {
             let records = redis.command(&["KEYS", &format!("*{prefix}-*")]);
             matches!(records, Ok(Reply::Array(keys)) if keys.len() == sockets.len())
         });
@@ -53,8 +53,7 @@ pub(crate) async fn check_deploys(example: &str, paths: [&str; 2], json: &str) {
 pub(crate) fn check_startup(example: &str) {
     // The address is taken, so the service exits when it tries to listen.
     let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let examples = std::env::current_exe().expect("a path").with_file_name("../examples");
-    let mut command = Command::new(examples.join(example));
+    let mut command = Command::new(test_support::target::example(example));
     command.arg(taken.local_addr().expect("an address").to_string()).env_remove("CHECKOUT_DATABASE_URL");
     let stderr = |command: &mut Command| {
         let output = command.output().expect("the example starts");

@@ -18,7 +18,7 @@ pub(crate) const AMPLE: Duration = Duration::from_secs(20);
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The lease outlasts every scenario, so a claim that is left behind blocks its key.
-const POLICY: Policy = Policy::new().lease(Duration::from_secs(600));
+const POLICY: Policy = Policy::new().lease(Duration::from_mins(10));
 const PROVIDER_LATENCY: Duration = Duration::from_millis(5);
 
 /// An operation and an order.

@@ -15,7 +15,7 @@ use protocol::Layers;
 use protocol::Migration::{self, Move, Rename};
 use protocol::Phase::{self, After, Before, Overlap, Switched};
 
-/// Upgrades idem from the previous release with the steps in `worker/release.rs`, and rolls it back.
+/// Upgrades idem from the previous release, and rolls it back.
 fn upgrade(entry: Entry, migration: Migration, phase: Phase) {
     let Some(mut fleet) = Fleet::start(entry, migration) else { return };
     let mut old = fleet.previous(phase);

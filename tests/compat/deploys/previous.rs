@@ -6,9 +6,9 @@ use std::sync::OnceLock;
 use std::{env, fs};
 
 /// The commit of the previous release.
-const PREVIOUS: &str = "96e00536";
+const PREVIOUS: &str = "b586ce17";
 
-/// The environment variable in which xtask names the broker and driver features of the current build.
+/// The environment variable in which xtask names the broker features of the current build.
 const EXTRA_FEATURES: &str = "IDEM_EXTRA_FEATURES";
 
 /// The features of the previous release's test build. Cargo reuses a dependency of the current build only if both

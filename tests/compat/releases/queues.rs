@@ -78,7 +78,7 @@ async fn check_outbox(release: &str) {
         let redis = RedisServer::start().expect("redis-server");
         let pool = sqlx::PgPool::connect(&server.url()).await.unwrap();
         let schema = format!("DROP TABLE IF EXISTS idem_outbox; {}", read(release, "outbox.sql"));
-        sqlx::raw_sql(&schema).execute(&pool).await.unwrap();
+        sqlx::raw_sql(sqlx::AssertSqlSafe(schema)).execute(&pool).await.unwrap();
         let load = "INSERT INTO idem_outbox OVERRIDING USER VALUE
                     SELECT * FROM json_populate_recordset(NULL::idem_outbox, $1::json)";
         sqlx::query(load).bind(read(release, "outbox.json")).execute(&pool).await.unwrap();
@@ -86,7 +86,7 @@ async fn check_outbox(release: &str) {
         write_outbox(&pool).await;
 
         let source = RedisStreams::new(connect(&redis).await, "orders", "billing").await.unwrap();
-        let source = source.visibility_timeout(Duration::from_secs(3600));
+        let source = source.visibility_timeout(Duration::from_hours(1));
         let published = async {
             let mut messages = Vec::new();
             for _ in 0..4 {

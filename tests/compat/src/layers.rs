@@ -25,7 +25,7 @@ fn stacks(engine: &Engine) -> Vec<(&'static str, Vec<IdempotencyLayer>)> {
     let outer = by("x-tenant");
     let (tenant, user, shared) =
         (|| outer.clone(), || by("x-user"), || IdempotencyLayer::shared(engine).name(UNROUTED));
-    let policy = Policy::new().retention(Duration::from_secs(7 * 24 * 3600));
+    let policy = Policy::new().retention(Duration::from_hours(7 * 24));
     vec![
         ("tenant", vec![tenant()]),
         ("shared", vec![shared()]),

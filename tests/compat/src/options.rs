@@ -14,7 +14,7 @@ fn stacks(engine: &Engine) -> Vec<(&'static str, Vec<IdempotencyLayer>)> {
     let (tenant, user) = (scoped_by(engine, "x-tenant"), scoped_by(engine, "x-user"));
     let (shared, named) = (IdempotencyLayer::shared(engine).name(UNROUTED), tenant.clone().name("orders"));
     let uncompared = tenant.clone().compare_nothing();
-    let week = Policy::inherit().retention(Duration::from_secs(7 * 24 * 3600));
+    let week = Policy::inherit().retention(Duration::from_hours(7 * 24));
     let with_policy = |outer: &IdempotencyLayer| vec![outer.clone(), outer.clone().policy(week)];
     let routed = tenant.clone().route(|_| None);
     let admit = |layer: &IdempotencyLayer| {

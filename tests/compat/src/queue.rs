@@ -48,7 +48,7 @@ pub async fn next<S: Source>(source: &S) -> Delivery<S::Receipt> {
             }
         }
     };
-    tokio::time::timeout(Duration::from_secs(120), receive).await.expect("a delivery")
+    tokio::time::timeout(Duration::from_mins(2), receive).await.expect("a delivery")
 }
 
 /// Returns the reason for an unknown outcome, which has every dead-letter header.

@@ -25,7 +25,7 @@ pub struct Group {
 /// Joins the group.
 pub async fn source(redis: &RedisServer) -> RedisStreams<MultiplexedConnection> {
     let source = RedisStreams::new(connect(redis).await, "orders", "billing").await.expect("a group");
-    source.payload_field("body").visibility_timeout(Duration::from_secs(3600))
+    source.payload_field("body").visibility_timeout(Duration::from_hours(1))
 }
 
 /// Leaves five messages on an empty server, each in the state that its id names, and returns the server's contents.

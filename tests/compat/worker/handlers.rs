@@ -6,7 +6,6 @@ use idem::{Engine, idempotent, with_engine};
 use tower::{Layer, ServiceExt, service_fn};
 
 use crate::orders::{Failure, execute, pay, retry};
-use crate::release::paired;
 
 /// Calls a function behind a layer on `engine`, while another engine is current. The request has no key, so only the
 /// function's record prevents a repeat.
@@ -26,6 +25,11 @@ pub(crate) async fn behind_layer(engine: &Engine, order: u32, fails: bool) -> Re
 
 #[idempotent(name = "client.scoped", scope = "acme", key = key, skip(fails))]
 async fn scoped(key: ClientKey, order: u32, fails: bool) -> Result<String, Failure> {
+    execute(order, fails).await
+}
+
+#[idempotent(name = "client.paired", key = (tenant, key), skip(fails), unscoped)]
+async fn paired(tenant: &str, key: ClientKey, order: u32, fails: bool) -> Result<String, Failure> {
     execute(order, fails).await
 }
 

@@ -47,7 +47,7 @@ pub(crate) async fn call(engine: &Engine, layers: Layers, order: u32, &Batch { f
         Layers::NestedPut => route.layer(layer(engine, "ada", "PUT/v1/orders/*").methods([Method::PUT])),
         Layers::UserInTenant => route.layer(layer(engine, "ada", "http")),
         Layers::CloneWithPolicy => {
-            let inner = tenant.clone().policy(engine.policy().retention(Duration::from_secs(7200)));
+            let inner = tenant.clone().policy(engine.policy().retention(Duration::from_hours(2)));
             route.layer::<_, Infallible>(inner).layer(authorize)
         }
     };

@@ -9,7 +9,6 @@ mod orders;
 mod protocol;
 mod refund_protocol;
 mod refunds;
-mod release;
 mod serve;
 mod streams;
 

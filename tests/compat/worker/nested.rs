@@ -7,22 +7,41 @@ use std::process;
 use idem::idempotent;
 use sqlx::PgPool;
 
-use crate::orders::{Failure, retry};
-use crate::release;
+use crate::orders::{Failure, execute, retry};
+
+#[idempotent(name = "nested.in_tx", key = order, skip(fails), outside_tx)]
+async fn inside_tx(order: u32, fails: bool) -> Result<String, Failure> {
+    execute(order, fails).await
+}
+
+#[idempotent(name = "nested.in_scope", key = order, skip(fails), unscoped)]
+async fn inside_scope(order: u32, fails: bool) -> Result<String, Failure> {
+    execute(order, fails).await
+}
+
+#[idempotent(name = "nested.in_job", key = order, skip(fails), at_most_once, reject = |_| true, retention = "1d")]
+async fn inside_job(order: u32, fails: bool) -> Result<String, Failure> {
+    execute(order, fails).await
+}
+
+#[idempotent(name = "nested.alone", key = order, skip(fails))]
+async fn alone(order: u32, fails: bool) -> Result<String, Failure> {
+    execute(order, fails).await
+}
 
 #[idempotent(name = "outer.tx", key = (process::id(), order), skip(fails), tx = _db)]
 async fn with_tx(_db: &PgPool, order: u32, fails: bool) -> Result<String, Failure> {
-    release::inside_tx(order, fails).await
+    inside_tx(order, fails).await
 }
 
 #[idempotent(name = "outer.scope", scope = process::id(), key = order, skip(fails))]
 async fn with_scope(order: u32, fails: bool) -> Result<String, Failure> {
-    release::inside_scope(order, fails).await
+    inside_scope(order, fails).await
 }
 
 #[idempotent(name = "outer.job", key = (process::id(), order), skip(fails), retention = "40d")]
 async fn job(order: u32, fails: bool) -> Result<String, Failure> {
-    release::inside_job(order, fails).await
+    inside_job(order, fails).await
 }
 
 /// Calls a function in a way that depends on the order.
@@ -31,7 +50,7 @@ pub(crate) async fn call(pool: &PgPool, order: u32, fails: bool) -> Result<(), F
         0 => with_tx(pool, order, fails).await,
         1 => with_scope(order, fails).await,
         2 => job(order, fails).await,
-        _ => release::unnamed(order, fails).await,
+        _ => alone(order, fails).await,
     };
     retry(order, once).await
 }

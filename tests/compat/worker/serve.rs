@@ -33,7 +33,7 @@ fn engine(config: &Config, pool: Option<&PgPool>) -> Engine {
         Phase::Switched => builder.fallback(fallback()),
     };
     // The lease outlasts the test, so an abandoned claim is a stall and never a takeover.
-    let policy = Policy::new().lease(Duration::from_secs(600));
+    let policy = Policy::new().lease(Duration::from_mins(10));
     builder.policy(policy).store_timeout(Duration::from_secs(30)).build().expect("an engine")
 }
 
@@ -72,6 +72,6 @@ pub(crate) async fn run() {
         let Some(line) = read().await else { return };
         let batch = serde_json::from_str(&line).expect("a batch");
         let handling = idem::with_engine(engine.clone(), Box::pin(handle(&config, &engine, pool.as_ref(), &batch)));
-        tokio::time::timeout(Duration::from_secs(120), handling).await.expect("the batch stalled");
+        tokio::time::timeout(Duration::from_mins(2), handling).await.expect("the batch stalled");
     }
 }

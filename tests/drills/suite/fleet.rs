@@ -24,7 +24,7 @@ const GRACE_PERIOD: Duration = Duration::from_secs(30);
 
 thread_local! {
     /// The start of the drill. A new runtime's clock starts at the real time, so this must be later.
-    static EPOCH: Instant = Instant::now() + Duration::from_secs(86_400);
+    static EPOCH: Instant = Instant::now() + Duration::from_hours(24);
     /// The replicas that receive requests.
     static SERVING: RefCell<Vec<Handle>> = RefCell::default();
     static REQUESTS: RefCell<Vec<AbortHandle>> = RefCell::default();
@@ -62,7 +62,7 @@ impl Fleet {
     pub(crate) fn new(main: Main) -> Self {
         let now = EPOCH.with(Clone::clone);
         let callers = runtime_at(now);
-        callers.block_on(async { idem_core::seeded::seed_thread(1, Duration::from_secs(1_800_000_000)) });
+        callers.block_on(async { idem_core::seeded::seed_thread(1, Duration::from_hours(500_000)) });
         Self { main, store: Store::default(), replicas: Vec::new(), callers, now }
     }
 

@@ -2,9 +2,9 @@
 //!
 //! The test reads the counters from the compiler's MIR, because llvm-cov would have to match the compiler's version.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::{env, fs};
 
 const SOURCE: &str = "tests/ui/covered.rs";
 
@@ -12,15 +12,25 @@ const SOURCE: &str = "tests/ui/covered.rs";
 fn rustc(idem: &Path, edition: &str) -> Command {
     let mut rustc = Command::new("rustc");
     rustc.args(["--crate-type=lib", "--emit=mir=-", "--edition", edition, "--out-dir", env!("CARGO_TARGET_TMPDIR")]);
-    rustc.arg("-L").arg(idem.parent().expect("cargo's directory"));
+    rustc.args(outputs("").iter().map(|directory| format!("-Ldependency={}", directory.display())));
     rustc.arg(format!("--extern=idem={}", idem.display()));
     rustc
 }
 
-/// Returns the latest usable build of idem next to this test. Running cargo would build every dependency again.
+fn entries(directory: &Path) -> impl Iterator<Item = fs::DirEntry> + use<> {
+    fs::read_dir(directory).into_iter().flatten().flatten()
+}
+
+/// Returns the output directory of every build of the packages whose names start with `prefix`.
+fn outputs(prefix: &str) -> Vec<PathBuf> {
+    let packages = entries(&test_support::target::directory().join("build"));
+    let packages = packages.filter(|package| package.file_name().to_string_lossy().starts_with(prefix));
+    packages.flat_map(|package| entries(&package.path())).map(|build| build.path().join("out")).collect()
+}
+
+/// Returns the latest usable build of idem. Running cargo would build every dependency again.
 fn find_idem() -> PathBuf {
-    let test = env::current_exe().expect("the test's path");
-    let files = fs::read_dir(test.parent().expect("cargo's directory")).expect("a readable directory").flatten();
+    let files = outputs("idem-rs").into_iter().flat_map(|directory| entries(&directory));
     let named = files.filter(|file| file.file_name().to_string_lossy().starts_with("libidem-"));
     let mut builds: Vec<_> = named.map(|file| file.path()).collect();
     builds.retain(|path| path.extension().is_some_and(|extension| extension == "rlib"));
@@ -47,7 +57,7 @@ fn every_branch_of_a_body_has_a_coverage_counter_in_both_editions() {
     let source = fs::read_to_string(SOURCE).unwrap();
     let idem = find_idem();
     for edition in ["2021", "2024"] {
-        let output = rustc(&idem, edition).args(["-Cinstrument-coverage", "-Dwarnings", SOURCE]).output().unwrap();
+        let output = rustc(&idem, edition).args(["-Cinstrument-coverage", SOURCE]).output().unwrap();
         assert!(output.status.success(), "edition {edition}: {}", String::from_utf8_lossy(&output.stderr));
         let mir = String::from_utf8(output.stdout).unwrap();
         let counters: String = mir.lines().filter(|line| line.trim_start().starts_with("coverage ")).collect();

@@ -8,9 +8,8 @@ pub(crate) mod prometheus_recipe;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use idem::metrics::{ADMISSION_WAIT_SECONDS, ALL, MetricKind};
+use idem::metrics::{ADMISSION_WAIT_SECONDS, ALL, MetricKind, facade};
 use idem::{Engine, Error, ErrorKind, MemoryStore, OnConflict, Policy, RedisStore, idempotent, with_engine};
-use metrics::{Label, Recorder};
 use opentelemetry_sdk::metrics::data::{AggregatedMetrics, MetricData, ScopeMetrics};
 use opentelemetry_sdk::metrics::{InMemoryMetricExporter, SdkMeterProvider, Temporality};
 use prometheus::{Registry, TextEncoder};
@@ -22,7 +21,7 @@ use crate::drift::{OF_PROMETHEUS, expressions};
 use crate::support::exposition::{Exposition, number};
 use crate::support::expression::mentions;
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 const WAITS: Policy = Policy::inherit().on_conflict(OnConflict::Wait(MINUTE));
 
 #[idempotent(name = "charge", key = order, policy = WAITS, at_most_once, recover = async { Ok(None) }, recover_after = "5m")]
@@ -31,9 +30,8 @@ async fn charge(order: &str, seconds: u64) -> Result<u64, Error> {
     Ok(seconds)
 }
 
-/// Makes calls under `recorder`, and runs `observe` while two of them are in flight and two Redis stores are connected.
-fn exercise<T>(recorder: &dyn Recorder, observe: impl FnOnce() -> T) -> T {
-    let _recorder = metrics::set_default_local_recorder(recorder);
+/// Makes calls under the current recorder, and runs `observe` while two of them are in flight and two Redis stores are connected.
+fn exercise<T>(observe: impl FnOnce() -> T) -> T {
     let server = RedisServer::start().expect("Redis starts");
     let real = Builder::new_current_thread().enable_all().build().expect("the runtime starts");
     let connect = async {
@@ -46,7 +44,7 @@ fn exercise<T>(recorder: &dyn Recorder, observe: impl FnOnce() -> T) -> T {
     let _connected = real.block_on(connect);
     emit_queue_metrics();
     // A burst would record this, but would also change the counts that the tests compare.
-    metrics::histogram!(ADMISSION_WAIT_SECONDS, "operation" => "charge").record(0.1);
+    facade::histogram(ADMISSION_WAIT_SECONDS, &[("operation", "charge".into())]).record(0.1);
 
     let paused = Builder::new_current_thread().enable_all().start_paused(true).build().expect("the runtime starts");
     // The last of its three keys evicts the first.
@@ -70,16 +68,16 @@ fn emit_queue_metrics() {
     for metric in
         ALL.iter().filter(|metric| ["idem_queue_", "idem_outbox_"].iter().any(|it| metric.name.starts_with(it)))
     {
-        let labels: Vec<_> = metric.labels.iter().map(|name| Label::new(*name, "any")).collect();
+        let labels: Vec<_> = metric.labels.iter().map(|name| (*name, "any".into())).collect();
         match metric.kind {
-            MetricKind::Counter => drop(metrics::counter!(metric.name, labels)),
-            _ => drop(metrics::gauge!(metric.name, labels)),
+            MetricKind::Counter => drop(facade::counter(metric.name, &labels)),
+            _ => drop(facade::gauge(metric.name, &labels)),
         }
     }
 }
 
-fn scrape(recorder: &dyn Recorder, registry: &Registry) -> Exposition {
-    let text = exercise(recorder, || TextEncoder::new().encode_to_string(&registry.gather()));
+fn scrape(registry: &Registry) -> Exposition {
+    let text = exercise(|| TextEncoder::new().encode_to_string(&registry.gather()));
     Exposition::parse(&text.expect("the metrics are valid"))
 }
 
@@ -118,7 +116,8 @@ fn assert_satisfies_the_dashboard(exposed: &Exposition) {
 fn the_prometheus_crate_exposes_what_the_dashboard_queries() {
     let registry = Registry::new();
     let recorder = prometheus_recipe::recorder(&registry).unwrap();
-    assert_satisfies_the_dashboard(&scrape(&recorder, &registry));
+    let _recording = metrics_024::set_default_local_recorder(&recorder);
+    assert_satisfies_the_dashboard(&scrape(&registry));
 }
 
 #[test]
@@ -126,7 +125,9 @@ fn opentelemetry_exposes_what_the_dashboard_queries() {
     let registry = Registry::new();
     let exporter = opentelemetry_prometheus::exporter().with_registry(registry.clone()).build().unwrap();
     let provider = SdkMeterProvider::builder().with_view(opentelemetry_recipe::view).with_reader(exporter).build();
-    assert_satisfies_the_dashboard(&scrape(&opentelemetry_recipe::recorder(&provider), &registry));
+    let recorder = opentelemetry_recipe::recorder(&provider);
+    let _recording = metrics::set_default_local_recorder(&recorder);
+    assert_satisfies_the_dashboard(&scrape(&registry));
 }
 
 /// An OTLP receiver appends a metric's unit to its name, and `_total` if it is a cumulative, monotonic sum.
@@ -135,11 +136,10 @@ fn opentelemetry_pushes_what_an_otlp_receiver_translates_to_the_same_names() {
     let exporter = InMemoryMetricExporter::default();
     let builder = SdkMeterProvider::builder().with_view(opentelemetry_recipe::view);
     let provider = builder.with_periodic_exporter(exporter.clone()).build();
+    let recorder = opentelemetry_recipe::recorder(&provider);
+    let _recording = metrics::set_default_local_recorder(&recorder);
     // The second export follows no change, and must still have every metric.
-    exercise(&opentelemetry_recipe::recorder(&provider), || {
-        provider.force_flush().and_then(|()| provider.force_flush())
-    })
-    .unwrap();
+    exercise(|| provider.force_flush().and_then(|()| provider.force_flush())).unwrap();
     let exports = exporter.get_finished_metrics().unwrap();
     let pushed = exports.last().unwrap().scope_metrics().flat_map(ScopeMetrics::metrics);
     let translated = pushed.map(|metric| {

@@ -22,7 +22,7 @@ async fn the_job_does_the_rest_after_an_operator_has_resolved_a_charge() {
     assert_eq!(shop.resolve_blocked().await, ["a", "b"]);
     shop.job_after("1 hour").await;
     assert_eq!((shop.books("a").await, shop.books("b").await), (paid(), untouched()));
-    assert!(shop.pending().await.is_empty());
+    assert_eq!(shop.pending().await, [""; 0]);
     shop.pay("b", "visa").await.unwrap();
 }
 
@@ -49,7 +49,7 @@ async fn with_recover_the_job_needs_no_operator() {
 
     job_after("10 minutes").await;
     assert_eq!((shop.books("a").await, shop.books("b").await), (paid(), untouched()));
-    assert!(shop.pending().await.is_empty());
+    assert_eq!(shop.pending().await, [""; 0]);
 }
 
 #[tokio::test]

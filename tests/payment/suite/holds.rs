@@ -73,7 +73,7 @@ async fn changed_totals_are_reported_without_a_webhook() {
 #[ignore = "takes about a minute"]
 async fn without_the_job_and_the_webhook_charged_orders_are_not_credited() {
     let Some(faults) = run(Setup { has_job: false, has_webhook: false, ..COMPLETE }).await else { return };
-    assert!(!faults.is_empty());
+    assert_ne!(faults, []);
     assert!(faults.iter().all(|(_, fault)| *fault == Fault::NotCredited), "{faults:?}");
 }
 

@@ -33,9 +33,9 @@ async fn rows_are_deleted_without_a_charge_if_their_order_is_declined_or_paid() 
     shop.pay("c", "visa").await.unwrap_err();
     assert_eq!(shop.pending().await, ["a", "b", "c"]);
     shop.job_after("1 minute").await;
-    assert!(shop.pending().await.is_empty());
+    assert_eq!(shop.pending().await, [""; 0]);
     assert_eq!((shop.books("a").await, shop.books("b").await), (untouched(), paid()));
-    assert!(shop.mock.charges("c").is_empty());
+    assert_eq!(shop.mock.charges("c"), [0_i64; 0]);
 }
 
 #[tokio::test]

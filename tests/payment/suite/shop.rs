@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use idem::postgres::PostgresStore;
 use idem::{Engine, ErrorKind, with_engine};
-use sqlx::{Executor as _, PgPool};
+use sqlx::{AssertSqlSafe, Executor as _, PgPool};
 use tempfile::TempDir;
 use test_support::Postgres;
 use tracing::subscriber::DefaultGuard;
@@ -16,7 +16,7 @@ use crate::mock::Mock;
 use crate::plain::service::{PayError, Payments};
 
 /// A limit that only a hang exceeds.
-pub(crate) const LIMIT: Duration = Duration::from_secs(120);
+pub(crate) const LIMIT: Duration = Duration::from_mins(2);
 /// The total of every order that [`Shop::start`] creates.
 pub(crate) const CENTS: i64 = 4200;
 
@@ -44,7 +44,7 @@ impl Shop {
         let subscriber = tracing::subscriber::set_default(logger().with_writer(log).finish());
         let db = PgPool::connect(&server.url()).await.unwrap();
         db.execute(idem::postgres::SCHEMA).await.unwrap();
-        db.execute(schema).await.unwrap();
+        db.execute(AssertSqlSafe(schema)).await.unwrap();
         let engine = Engine::builder(PostgresStore::new(&db)).store_timeout(Duration::from_secs(20)).build().unwrap();
         let mock = Mock::start(&dir.path().join("mock"), latency);
         Some(Self { db, engine, mock, server, dir, _subscriber: subscriber })
@@ -92,11 +92,11 @@ impl Shop {
     }
 
     pub(crate) async fn run(&self, statements: &str) {
-        self.db.execute(statements).await.unwrap();
+        self.db.execute(AssertSqlSafe(statements)).await.unwrap();
     }
 
     pub(crate) async fn texts(&self, query: &str) -> Vec<String> {
-        sqlx::query_scalar(query).fetch_all(&self.db).await.unwrap()
+        sqlx::query_scalar(AssertSqlSafe(query)).fetch_all(&self.db).await.unwrap()
     }
 
     /// Returns the order of each pending row.

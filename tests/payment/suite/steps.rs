@@ -4,8 +4,8 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use idem::ErrorKind;
-use sqlx::Executor as _;
 use sqlx::postgres::PgPoolOptions;
+use sqlx::{AssertSqlSafe, Executor as _};
 use tokio::time::sleep;
 
 use crate::mock::Stage;
@@ -91,14 +91,14 @@ async fn an_order_is_marked_as_paid_only_together_with_its_credit() {
 #[tokio::test]
 async fn a_total_cannot_change_while_its_order_is_pending_or_paid() {
     let Some(shop) = Shop::start().await else { return };
-    let change = async |cents| shop.db.execute(format!("UPDATE orders SET cents = {cents}").as_str()).await;
+    let change = async |cents| shop.db.execute(AssertSqlSafe(format!("UPDATE orders SET cents = {cents}"))).await;
     shop.pay("a", "expired").await.unwrap_err();
     change(3900).await.unwrap_err();
     shop.job_after("1 minute").await;
     change(3900).await.unwrap();
     assert_eq!(shop.pay("a", "visa").await.unwrap(), "a:3900");
     shop.job_after("1 minute").await;
-    assert!(shop.pending().await.is_empty());
+    assert_eq!(shop.pending().await, [""; 0]);
     change(5000).await.unwrap_err();
 }
 

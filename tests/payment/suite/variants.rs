@@ -32,7 +32,7 @@ async fn tenants_that_share_an_order_id_are_charged_and_finished_separately() {
     assert_eq!(shop.texts("SELECT tenant::text FROM orders WHERE paid ORDER BY 1").await, ["1", "2"]);
     assert_eq!(shop.texts("SELECT tenant::text FROM credits ORDER BY 1").await, ["1", "2"]);
     assert_eq!(shop.mock.mails(), ["1/a:4200", "2/a:4200"]);
-    assert!(shop.pending().await.is_empty());
+    assert_eq!(shop.pending().await, [""; 0]);
 }
 
 #[tokio::test]

@@ -71,7 +71,6 @@ async fn a_batch_spans_the_partitions_of_a_table() {
 }
 
 #[tokio::test]
-#[cfg_attr(old_clients, ignore = "sqlx leaves uncached statements on the server before 0.8.6")]
 async fn batches_work_through_pgbouncer() {
     let Some(db) = start(&["log_statement=all"]).await else { return };
     let Some(bouncer) = PgBouncer::start_or_skip(&db.server) else { return };

@@ -1,4 +1,4 @@
-//! Runs the suite on a pool of sqlx, and tests its savepoints. `tests/orm` includes this file for sqlx 0.9.
+//! Runs the suite on a pool of sqlx, and tests its savepoints.
 
 #[path = "suite.rs"]
 mod suite;

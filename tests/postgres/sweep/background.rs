@@ -102,7 +102,7 @@ async fn a_sweep_that_fails_harms_no_call_and_is_not_repeated_soon() {
     assert_eq!(failures(), 1);
 
     db.run("GRANT SELECT, INSERT, UPDATE, DELETE ON idem_records TO app").await;
-    skip_ahead(Duration::from_secs(60)).await;
+    skip_ahead(Duration::from_mins(1)).await;
     ship_in(&engine, &mut tx, "last").await.unwrap();
     until_left(&db, 0).await;
 }

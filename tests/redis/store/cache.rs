@@ -15,7 +15,7 @@ use crate::servers::server;
 async fn forgetting_wins_against_a_replay_in_flight_and_against_cancellation() {
     let server = server();
     let [direct, inner] = [(); 2].map(|()| RedisStore::from_url(&server.url()).unwrap());
-    let cached = CachedStore::new(inner, 1 << 20, Duration::from_secs(60));
+    let cached = CachedStore::new(inner, 1 << 20, Duration::from_mins(1));
     direct.ready().await.unwrap();
     cached.ready().await.unwrap();
     // On Redis 6.2, only later claims are a single request.

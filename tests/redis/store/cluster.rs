@@ -164,7 +164,7 @@ async fn killed_connections_are_replaced_under_64_callers() {
         let engine = engine.clone();
         let report = report.clone();
         callers.spawn(async move {
-            for number in 0_u32.. {
+            for number in 0..u32::MAX {
                 let _ = report.send((caller, call(&engine, &format!("{caller}-{number}")).await));
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }

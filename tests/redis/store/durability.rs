@@ -19,7 +19,7 @@ use crate::callers::MAX_WAIT;
 const SHORT: Duration = Duration::from_millis(200);
 /// The timeout of a wait that is expected to succeed.
 const LONG: Duration = Duration::from_secs(20);
-const POLICY: Policy = Policy::new().lease(Duration::from_secs(120));
+const POLICY: Policy = Policy::new().lease(Duration::from_mins(2));
 
 const fn replicated(replicas: u8, timeout: Duration) -> Policy {
     POLICY.durability(Durability::Replicated { replicas, timeout })

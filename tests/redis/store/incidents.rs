@@ -177,7 +177,7 @@ async fn evictions_are_counted_without_a_sampler_and_an_idle_store_sends_nothing
     let watcher = Watcher::of(&server).await;
     let wait_a_minute = async || {
         tokio::time::pause();
-        tokio::time::advance(Duration::from_secs(60)).await;
+        tokio::time::advance(Duration::from_mins(1)).await;
         tokio::time::resume();
         tokio::time::sleep(Duration::from_millis(100)).await;
     };

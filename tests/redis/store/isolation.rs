@@ -16,7 +16,7 @@ use crate::servers::{server, without_timeouts};
 async fn calls_that_wait_for_a_frozen_primary_hold_up_no_other_shard() {
     let cluster = Cluster::start(3, 0).unwrap();
     let store = CachedStore::new(RedisStore::from_url(&cluster.masters[0].url()).unwrap(), 1 << 20, MAX_WAIT);
-    let engine = Engine::builder(store).store_timeout(Duration::from_secs(3600)).build().unwrap();
+    let engine = Engine::builder(store).store_timeout(Duration::from_hours(1)).build().unwrap();
     engine.ready().await.unwrap();
     let (frozen, healthy): (Vec<_>, Vec<_>) =
         (0..600).map(|key| key.to_string()).partition(|key| cluster.master_of(&record_of(key)).unwrap() == 0);

@@ -51,7 +51,7 @@ pub(crate) fn patient_store(url: &str) -> RedisStore {
 
 /// An engine whose timeouts outlast the test, so that a call hangs if it waits for an unresponsive server.
 pub(crate) fn without_timeouts(store: RedisStore) -> Engine {
-    Engine::builder(store).store_timeout(Duration::from_secs(3600)).build().expect("a valid timeout")
+    Engine::builder(store).store_timeout(Duration::from_hours(1)).build().expect("a valid timeout")
 }
 
 /// Promotes a cluster replica without an election.

@@ -60,8 +60,8 @@ mod tests {
         let rises = |instructions, allocations| -> Vec<_> {
             excessive_rises(before, Cost { instructions, allocations }).collect()
         };
-        assert!(rises(2100, 105).is_empty());
-        assert!(rises(1000, 50).is_empty());
+        assert_eq!(rises(2100, 105), [""; 0]);
+        assert_eq!(rises(1000, 50), [""; 0]);
         assert_eq!(rises(2101, 50), ["the instructions of 5120 calls rose by more than 5%, from 2000 to 2101"]);
         assert_eq!(rises(2000, 106), ["the allocations of 5120 calls rose by more than 5%, from 100 to 106"]);
     }

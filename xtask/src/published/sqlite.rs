@@ -2,7 +2,10 @@
 //!
 //! A program can link only one version of libsqlite3-sys, so idem has to accept whichever the application's driver needs.
 
-use super::versions;
+use std::collections::BTreeSet;
+
+use serde::Deserialize;
+
 use super::{Application, failed, idem, repository};
 use crate::cargo::{self, Outcome};
 use crate::error::Error;
@@ -12,21 +15,18 @@ use crate::setup;
 /// The ends of idem's range. The second fails once rusqlite has a version above it. `extra_check`, which `bundled-full`
 /// can enable, makes rusqlite reject statements that it otherwise accepts.
 const ENDS: [&str; 2] = [
-    r#"rusqlite = { version = "=0.32.0", features = ["extra_check"] }"#,
+    r#"rusqlite = { version = "=0.40.2", features = ["extra_check"] }"#,
     r#"rusqlite = { version = "*", features = ["extra_check"] }"#,
 ];
 
-const OTHERS: [&str; 6] = [
-    r#"rusqlite = "0.37""#,
-    r#"sqlx = { version = "0.8", features = ["sqlite"] }"#,
+const OTHERS: [&str; 3] = [
     r#"sqlx = { version = "0.9", features = ["sqlite"] }"#,
     r#"diesel = { version = "2", features = ["sqlite"] }"#,
-    r#"sea-orm = { version = "1", features = ["sqlx-sqlite"] }"#,
     r#"sea-orm = { version = "2", features = ["sqlx-sqlite"] }"#,
 ];
 
 /// A driver that conflicts with the feature, and must still resolve without it.
-const TOO_OLD: &str = r#"rusqlite = "0.31""#;
+const TOO_OLD: &str = r#"rusqlite = "0.39""#;
 
 const PROGRAM: &str = r#"
 #[tokio::main(flavor = "current_thread")]
@@ -104,16 +104,31 @@ fn add(driver: &str, idem: &str, program: &str) -> Result<Application, Error> {
         write_package(&application.member("service"), &manifest, program).map_err(failed)
     };
     write(idem)?;
-    application.resolve(&[])?;
+    application.resolve()?;
 
     write("")?;
-    let before = versions::locked(&application.resolve(&[])?)?;
+    let before = locked(&application.resolve()?)?;
     write(idem)?;
     let added = cargo::check(&mut application.cargo(&["update", "--quiet", "--workspace"]))?;
-    let after = versions::locked(&application.lock()?)?;
-    let rusqlites = after.iter().filter(|(name, _)| name == "rusqlite").count();
+    let after = locked(&application.lock()?)?;
+    let rusqlites = after.iter().filter(|package| package.name == "rusqlite").count();
     if added != Outcome::Passed || !before.is_subset(&after) || rusqlites > 1 {
         return Err(failed(format!("idem does not accept the SQLite of `{driver}`; widen its range of rusqlite")));
     }
     Ok(application)
+}
+
+#[derive(Deserialize)]
+struct Lock {
+    package: BTreeSet<Package>,
+}
+
+#[derive(Deserialize, PartialEq, Eq, PartialOrd, Ord)]
+struct Package {
+    name: String,
+    version: String,
+}
+
+fn locked(lock: &str) -> Result<BTreeSet<Package>, Error> {
+    Ok(toml::from_str::<Lock>(lock).map_err(failed)?.package)
 }

@@ -61,7 +61,7 @@ fn serve_rounds(url: &str, is_http: bool) -> Result<(), Failure> {
 
 fn count(url: &str, is_first: bool, callers: usize, calls: usize) -> Result<(), Failure> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-        let layer = IdempotencyLayer::new(connect(url).await?).store_timeout(Duration::from_secs(60));
+        let layer = IdempotencyLayer::new(connect(url).await?).store_timeout(Duration::from_mins(1));
         let keys = if is_first { usize::MAX } else { 1 };
         route::round(route::router(|route| route.layer(layer)), callers, Stop::Calls(calls), keys).await.map(drop)
     })
@@ -70,7 +70,7 @@ fn count(url: &str, is_first: bool, callers: usize, calls: usize) -> Result<(), 
 async fn charge(store: Arc<ValkeyStore>, order: String) -> Result<(), Failure> {
     let key = IdempotencyKey::new(&order)?;
     let claim = store.claim(&key, Duration::from_secs(30)).fingerprint("bench.charge", b"4200").json();
-    match claim.execute_or_replay(Duration::from_secs(86_400), |_| async { Ok(effect::effect(&order).await) }).await? {
+    match claim.execute_or_replay(Duration::from_hours(24), |_| async { Ok(effect::effect(&order).await) }).await? {
         ExecutionOutcome::Executed(receipt) | ExecutionOutcome::Replayed(receipt)
             if effect::is_receipt(&receipt, &order) =>
         {

@@ -48,7 +48,7 @@ async fn main() -> Result<(), Failure> {
 
     let recorder = PrometheusBuilder::new().set_buckets(&[0.001, 0.01, 0.1, 1.0, 10.0])?.install_recorder()?;
     // valgrind makes the first calls slow, and a retry would be counted.
-    let engine = Engine::builder(RedisStore::from_url(url)?).store_timeout(Duration::from_secs(60)).build()?;
+    let engine = Engine::builder(RedisStore::from_url(url)?).store_timeout(Duration::from_mins(1)).build()?;
     idem::install(engine.clone())?;
 
     let stop = Stop::Calls(calls);

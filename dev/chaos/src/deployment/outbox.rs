@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use rand::RngExt;
-use sqlx::Executor;
+use sqlx::{AssertSqlSafe, Executor};
 
 use super::postgres::Postgres;
 use super::single::Single;
@@ -32,7 +32,7 @@ impl Outbox {
     }
 
     fn keys(&self, sql: &str) -> Result<Vec<u32>, Error> {
-        let query = sqlx::query_scalar::<_, String>(sql);
+        let query = sqlx::query_scalar::<_, String>(AssertSqlSafe(sql));
         let keys = self.postgres.with_connection(async |connection| Ok(query.fetch_all(connection).await?))?;
         keys.iter().map(|key| Ok(serde_json::from_str(key)?)).collect()
     }

@@ -144,7 +144,7 @@ impl Cause {
                 let bank = Bank { answers: false, ..Bank::QUICK };
                 // On a busy machine the claim can fail, and the next round tries again.
                 if let Err(ServiceError::Timeout) = pay_out(bank, &order).await {
-                    shop.backdate("payments.payout", &order, Duration::from_secs(600)).await?;
+                    shop.backdate("payments.payout", &order, Duration::from_mins(10)).await?;
                     // One record is enough, because it stays unresolved.
                     pending::<()>().await;
                 }

@@ -20,7 +20,7 @@ use crate::process::Setup;
 
 /// The retention is long enough to cover every duplicate of this load, and short enough to limit the server's memory
 /// use when the demo runs for days.
-pub(super) const RETENTION: Duration = Duration::from_secs(3600);
+pub(super) const RETENTION: Duration = Duration::from_hours(1);
 /// The lease is long enough to outlast the pauses of a busy machine, and short enough that a crash is detected without
 /// a long wait.
 pub(super) const LEASE: Duration = Duration::from_secs(5);

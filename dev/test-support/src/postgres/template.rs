@@ -3,12 +3,12 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::{env, fs, io};
+use std::{fs, io};
 
 use rustix::process::geteuid;
 use tempfile::TempDir;
 
-use crate::{Error, reuse_or_remove};
+use crate::{Error, reuse_or_remove, target};
 
 /// Creates the data directory `data` for the server `program`: as a copy of its template, or else with `initdb`.
 pub(super) fn copy_or_create(
@@ -26,14 +26,14 @@ pub(super) fn copy_or_create(
     Ok(())
 }
 
-/// Returns where the template belongs: beside the running program, so that `cargo clean` removes it. Each installation
+/// Returns where the template belongs: in cargo's target directory, so that `cargo clean` removes it. Each installation
 /// of Postgres has its own, and so does each user, who must own the copies.
 fn path(program: &Path) -> io::Result<PathBuf> {
     let mut hasher = DefaultHasher::new();
     program.canonicalize()?.hash(&mut hasher);
     program.metadata()?.modified()?.hash(&mut hasher);
     geteuid().as_raw().hash(&mut hasher);
-    Ok(env::current_exe()?.with_file_name(format!("postgres-template-{:016x}", hasher.finish())))
+    Ok(target::directory().join(format!("postgres-template-{:016x}", hasher.finish())))
 }
 
 /// Saves the template atomically, so that no test sees a part of it.

@@ -24,7 +24,7 @@ const OPERATIONS: [&str; 4] = ["GetItem", "PutItem", "DeleteItem", "Scan"];
 /// Returns a store that has time for all its retries on a busy machine.
 fn patient_store(link: &Link) -> DynamoStore {
     let mut store = link.store();
-    store.set_timeout(Duration::from_secs(600));
+    store.set_timeout(Duration::from_mins(10));
     store
 }
 
@@ -119,7 +119,7 @@ async fn a_retry_that_hangs_is_reported_as_throttled_only_for_a_read() {
     let link = Link::start(&dynalite).await;
     let policy = Policy::new().on_outage(OnOutage::RunUnprotected);
     let engine = Engine::builder(link.store()).policy(policy).store_timeout(Duration::from_secs(10)).build().unwrap();
-    let hang = Fault::ThrottleSlowly(Duration::from_secs(600));
+    let hang = Fault::ThrottleSlowly(Duration::from_mins(10));
     let mut faults = [THROTTLED[0], hang].into_iter().cycle();
     link.inject(move |_| faults.next());
     let result = engine.operation("orders.ship").key("order").run(async |_| Ok::<_, Error>(())).await;

@@ -61,7 +61,7 @@ pub(super) async fn check(options: &PgConnectOptions, out: &Output) {
 }
 
 /// Returns the value that `sql` selects, or prints why `subject` cannot be checked.
-async fn query<T>(options: &PgConnectOptions, subject: &str, sql: &str, out: &Output) -> Option<T>
+async fn query<T>(options: &PgConnectOptions, subject: &str, sql: &'static str, out: &Output) -> Option<T>
 where
     T: for<'r> Decode<'r, Postgres> + Type<Postgres>,
 {

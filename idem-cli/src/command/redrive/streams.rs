@@ -35,7 +35,6 @@ impl Args {
 }
 
 pub(super) async fn run(args: &Args, session: &Session<'_>, out: &mut Output) -> Result<(), Error> {
-    _ = rustls::crypto::ring::default_provider().install_default();
     let url = broker_url(&args.broker, "redis")?;
     // A store explains the mistakes in a URL without quoting it, and without connecting.
     let store = RedisStore::from_url(url).map_err(|error| Error::usage("--broker", error))?;

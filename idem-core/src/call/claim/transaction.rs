@@ -25,6 +25,7 @@ const NESTED_ON_POOL: &str = "an enclosing call has a transaction on the same po
 
 impl Claiming {
     /// Claims the key in `tx`. The claim is held until the transaction ends, so there is no lease to renew.
+    #[expect(clippy::result_large_err, reason = "a replay is no rare error, and boxing it would allocate")]
     pub(crate) async fn claim_in<Via, X: Transaction<Via> + ?Sized>(
         mut self: Box<Self>,
         tx: &mut X,

@@ -120,7 +120,7 @@ impl RecordStore for Table {
         identity: &Identity,
         decide: impl Fn(Option<Stored<'_>>) -> Step<R> + Send + Sync,
     ) -> Result<R, StoreError> {
-        if self.shared.throttled.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok() {
+        if self.shared.throttled.try_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok() {
             return Err(StoreError::throttled("too many requests"));
         }
         if Some(self.shared.updates.fetch_add(1, SeqCst)) == self.stalled {

@@ -82,7 +82,7 @@ impl Watched {
     pub(crate) fn engine(&self, policy: Policy) -> Engine {
         Engine::builder(self.clone())
             .policy(policy)
-            .store_timeout(Duration::from_secs(60))
+            .store_timeout(Duration::from_mins(1))
             .build()
             .expect("a valid policy")
     }

@@ -16,11 +16,11 @@ use super::world::{Host, World};
 use super::{call, settling};
 
 /// The Unix time at which every simulation starts.
-const EPOCH: Duration = Duration::from_secs(1_800_000_000);
+const EPOCH: Duration = Duration::from_hours(500_000);
 /// The wall clocks of two processes differ by this much, so that their fencing tokens rarely collide.
 const CLOCK_SKEW: Duration = Duration::from_micros(200);
 const CACHE_BYTES: u64 = 4 << 20;
-const CACHE_AGE: Duration = Duration::from_secs(60);
+const CACHE_AGE: Duration = Duration::from_mins(1);
 
 /// A running process.
 #[derive(Clone)]

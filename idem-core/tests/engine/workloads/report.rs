@@ -47,7 +47,7 @@ fn describe_error(error: &Error) -> String {
 }
 
 fn describe_exchange(exchange: &Exchange) -> String {
-    let sender = exchange.call.map(|call| format!(" call {call}")).unwrap_or_default();
+    let sender = exchange.call.map_or_default(|call| format!(" call {call}"));
     let request = match &exchange.request {
         Request::Release(release) if release.fence.is_none() => "Withdraw".to_owned(),
         Request::Release(release) => format!("Release({:?})", release.given_up),

@@ -15,7 +15,7 @@ use axum::routing::post;
 use futures_util::stream;
 use idem::postgres::{PostgresStore, SCHEMA};
 use idem::{Engine, OnConflict, Policy};
-use sqlx::PgPool;
+use sqlx::{AssertSqlSafe, PgPool};
 use test_support::{Direction, Postgres, Proxy};
 use tokio::net::TcpListener;
 use tokio::sync::Mutex;
@@ -74,11 +74,14 @@ impl Shop {
     }
 
     async fn run(&self, sql: &str) {
-        sqlx::raw_sql(sql).execute(&self.pool).await.expect("valid SQL");
+        sqlx::raw_sql(AssertSqlSafe(sql)).execute(&self.pool).await.expect("valid SQL");
     }
 
     async fn count(&self, rows: &str) -> i64 {
-        sqlx::query_scalar(&format!("SELECT count(*) FROM {rows}")).fetch_one(&self.pool).await.expect("a count")
+        sqlx::query_scalar(AssertSqlSafe(format!("SELECT count(*) FROM {rows}")))
+            .fetch_one(&self.pool)
+            .await
+            .expect("a count")
     }
 
     /// Retries, and returns the status, whether it was replayed, and the number of orders.
@@ -149,7 +152,7 @@ async fn a_begin_that_times_out_leaves_no_transaction_open() {
     let Some(shop) = Shop::start(Transaction::Inside).await else { return };
     let proxy = Proxy::start(shop.server.port()).expect("a proxy");
     let url = format!("postgres://postgres@127.0.0.1:{}/postgres", proxy.port());
-    let pool = example::pool_options().test_before_acquire(false).connect(&url).await.expect("a pool");
+    let pool = sqlx::postgres::PgPoolOptions::new().test_before_acquire(false).connect(&url).await.expect("a pool");
     let engine = Engine::in_memory();
     let app = example::app(&engine, pool);
     let post = |request: http::request::Builder| app.clone().oneshot(request.body(Body::from("book")).unwrap());

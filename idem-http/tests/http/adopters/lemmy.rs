@@ -20,7 +20,7 @@ fn idempotency(per_user: IdempotencyLayer) -> IdempotencyLayer {
         })
         .compare_nothing()
         .verdict(|_| Verdict::Keep)
-        .policy(Policy::inherit().retention(Duration::from_secs(120)).discard_result())
+        .policy(Policy::inherit().retention(Duration::from_mins(2)).discard_result())
         .render_errors(|problem, _| {
             let mut response = Response::new(String::new());
             *response.status_mut() = if problem.status() == StatusCode::CONFLICT {

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use crate::direct::{app, call, counter};
 
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 fn idempotency(engine: &Engine) -> IdempotencyLayer {
     IdempotencyLayer::new(engine, |request| {

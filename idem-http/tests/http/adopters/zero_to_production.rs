@@ -7,7 +7,7 @@ use actix_web::test::{TestRequest, call_service, init_service};
 use actix_web::{App, HttpResponse, web};
 use idem::{Engine, OnConflict, Policy, idempotent, with_engine};
 use serde::Deserialize;
-use sqlx::{PgConnection, PgPool};
+use sqlx::{AssertSqlSafe, PgConnection, PgPool};
 use test_support::Postgres;
 
 use crate::support::{LONG, eventually};
@@ -53,7 +53,7 @@ async fn submit(
 }
 
 async fn count(pool: &PgPool, rows: &str) -> i64 {
-    sqlx::query_scalar(&format!("SELECT count(*) FROM {rows}")).fetch_one(pool).await.expect("a count")
+    sqlx::query_scalar(AssertSqlSafe(format!("SELECT count(*) FROM {rows}"))).fetch_one(pool).await.expect("a count")
 }
 
 #[test]

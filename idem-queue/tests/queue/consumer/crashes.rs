@@ -88,13 +88,13 @@ async fn dead_letters_after(error: AppError, further_crashes: u32) -> Vec<&'stat
 
 #[tokio::test(start_paused = true)]
 async fn a_failure_without_a_crash_resets_the_crash_count() {
-    assert!(dead_letters_after(AppError::Unavailable, 4).await.is_empty());
+    assert_eq!(dead_letters_after(AppError::Unavailable, 4).await, [""; 0]);
     assert_eq!(dead_letters_after(AppError::Unavailable, 5).await, ["crashed"]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_store_outage_only_caps_the_crash_count() {
     let outage = store_error().await;
-    assert!(dead_letters_after(AppError::Idem(outage.clone()), 1).await.is_empty());
+    assert_eq!(dead_letters_after(AppError::Idem(outage.clone()), 1).await, [""; 0]);
     assert_eq!(dead_letters_after(AppError::Idem(outage), 2).await, ["crashed"]);
 }

@@ -19,7 +19,7 @@ fn add(queue: &Queue, payload: &'static str) {
 async fn during_outage(scenario: impl AsyncFnOnce(&Queue, &dyn Fn() -> bool)) {
     let outage = store_error().await;
     let recorder = PrometheusBuilder::new().build_recorder();
-    let _recording = metrics_025::set_default_local_recorder(&recorder);
+    let _recording = metrics::set_default_local_recorder(&recorder);
     let is_paused = || recorder.handle().render().contains(&format!("{QUEUE_PAUSED}{{queue=\"\"}} 1"));
     let queue = Queue::default();
     let consumer = queue.consumer().pause_after(2).rules(app_rules().backoff(ms(600_000), ms(600_000)));

@@ -27,7 +27,7 @@ async fn a_second_call_keeps_the_predicates_and_limits_of_the_first() {
     assert_eq!(runs(consumer(&Queue::of(1)), || AppError::Failed).await, 3);
     let queue = Queue::of(1);
     runs(consumer(&queue), || AppError::Unavailable).await;
-    assert!(queue.state().dead.is_empty());
+    assert_eq!(queue.state().dead, [""; 0]);
     assert!(queue.state().delays.iter().all(|delay| *delay <= ms(10)));
 }
 
@@ -38,7 +38,7 @@ async fn a_second_call_keeps_the_ages_of_the_first() {
     assert!((3..=4).contains(&runs(impatient, || AppError::Unavailable).await));
     let queue = Queue::of(1);
     runs(queue.consumer().rules(rules().min_age(ms(3_600_000))).rules(Rules::new()), || AppError::Failed).await;
-    assert!(queue.state().dead.is_empty());
+    assert_eq!(queue.state().dead, [""; 0]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -16,7 +16,7 @@ use crate::{AppError, until};
 async fn a_record_that_blocks_its_partition_is_logged_and_counts_as_a_stuck_handler() {
     let recorder = PrometheusBuilder::new().build_recorder();
     let log = NamedTempFile::new().unwrap();
-    let _metrics = metrics_025::set_default_local_recorder(&recorder);
+    let _metrics = metrics::set_default_local_recorder(&recorder);
     // With a single subscriber, tracing disables an event for good if another test's thread reaches it first.
     let _second = tracing::Dispatch::new(tracing_subscriber::registry());
     let _log = tracing::subscriber::set_default(tracing_subscriber::fmt().with_writer(log.reopen().unwrap()).finish());

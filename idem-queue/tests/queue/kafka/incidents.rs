@@ -18,7 +18,7 @@ use crate::log::Log;
 use crate::suite::{Broker, next};
 use crate::{AppError, ms, until};
 
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 async fn produce(broker: &Apache, record: FutureRecord<'_, str, [u8]>) {
     broker.config.create::<FutureProducer>().unwrap().send(record.key("same"), ms(0)).await.unwrap();

@@ -17,7 +17,7 @@ use super::{PARTITIONS, noise, ordered, started, take};
 use crate::suite::{Broker, Ledger, consumer, next, peek};
 use crate::until;
 
-const LIMIT: Duration = Duration::from_secs(120);
+const LIMIT: Duration = Duration::from_mins(2);
 
 /// Returns a client that reads the topic from its start, without joining the group.
 fn reader(broker: &Apache, partitions: i32) -> StreamConsumer {

@@ -146,7 +146,7 @@ struct Workers<'a, S> {
 
 impl<S: Store> Component for Workers<'_, S> {
     const GAUGES: Gauges = CONSUMER_GAUGES;
-    const GAUGE_DELAY: Duration = Duration::from_secs(120);
+    const GAUGE_DELAY: Duration = Duration::from_mins(2);
     const JOBS: u32 = 5;
 
     async fn run(&self, shutdown: &SetOnce<()>) -> Result<(), QueueError> {
@@ -242,7 +242,7 @@ struct Relaying<'a, Q> {
 
 impl<Q: Queue> Component for Relaying<'_, Q> {
     const GAUGES: Gauges = RELAY_GAUGES;
-    const BACKOFF: Duration = Duration::from_secs(60);
+    const BACKOFF: Duration = Duration::from_mins(1);
 
     async fn run(&self, shutdown: &SetOnce<()>) -> Result<(), QueueError> {
         Relay::new(self.database.pool(), self.queue.publisher().await).run(shutdown.wait()).await

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::ms;
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 /// The connections that a component may open before its backoff takes effect.
 const CONNECTION_BURST: u64 = 45;
 const ROUND_TRIPS_PER_SECOND: u64 = 500;
@@ -96,7 +96,7 @@ pub(super) trait Component {
 
 pub(super) async fn drill<C: Component>(component: &C, server: &impl Faulty, expected: Expected) {
     let recorder = PrometheusBuilder::new().build_recorder();
-    let _recording = metrics_025::set_default_local_recorder(&recorder);
+    let _recording = metrics::set_default_local_recorder(&recorder);
     let metrics = recorder.handle();
     let drill = Drill { component, server, expected, metrics, jobs: Cell::new(0), has_ended: Cell::new(false) };
     let repaired = SetOnce::new();

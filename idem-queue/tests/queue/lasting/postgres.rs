@@ -1,7 +1,7 @@
 //! The faults of Postgres, as a store and as an outbox.
 
 use idem::{Engine, PostgresStore};
-use sqlx::PgPool;
+use sqlx::{AssertSqlSafe, PgPool};
 use test_support::{Postgres, Proxy};
 
 use super::components::Store;
@@ -66,7 +66,7 @@ impl Faulty for Server {
     }
 
     async fn set_broken(&self, is_broken: bool) {
-        let execute = async |sql: &str| _ = sqlx::raw_sql(sql).execute(&self.direct).await.unwrap();
+        let execute = async |sql: &str| _ = sqlx::raw_sql(AssertSqlSafe(sql)).execute(&self.direct).await.unwrap();
         let send = async |fault: &str, repair: &str| execute(if is_broken { fault } else { repair }).await;
         match self.fault {
             Fault::None => {}

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use idem::Engine;
 use idem_queue::outbox::{Relay, enqueue};
 use idem_queue::{Consumer, Message, Publisher, Rules, json};
-use sqlx::PgPool;
 use sqlx::postgres::PgPoolOptions;
+use sqlx::{AssertSqlSafe, PgPool};
 use test_support::{Direction, Proxy, cancel_after};
 use tokio::time::{sleep, timeout};
 
@@ -93,9 +93,9 @@ async fn a_round_limits_its_wait_for_locks_unless_the_session_has_a_shorter_limi
         CREATE TRIGGER spy AFTER DELETE ON idem_outbox EXECUTE FUNCTION spy()";
     outbox.execute(spy).await;
     let pool = PgPoolOptions::new().max_connections(1).connect(&outbox.postgres.url()).await.unwrap();
-    let text = async |sql: &str| sqlx::query_scalar::<_, String>(sql).fetch_one(&pool).await.unwrap();
+    let text = async |sql: &'static str| sqlx::query_scalar::<_, String>(sql).fetch_one(&pool).await.unwrap();
     for (session, round) in [("0", "1s"), ("450ms", "450ms"), ("1001ms", "1s"), ("2d", "1s")] {
-        sqlx::raw_sql(&format!("SET lock_timeout = '{session}'")).execute(&pool).await.unwrap();
+        sqlx::raw_sql(AssertSqlSafe(format!("SET lock_timeout = '{session}'"))).execute(&pool).await.unwrap();
         outbox.commit(&numbers(1)).await;
         relay(&pool).run(until(async || outbox.rows().await == 0)).await.unwrap();
         assert_eq!(text("DELETE FROM seen RETURNING setting").await, round);

@@ -33,7 +33,7 @@ async fn a_new_table_hides_none_that_the_role_can_write_to() {
     let Some(outbox) = Outbox::start().await else { return };
     outbox.execute("CREATE ROLE app; CREATE SCHEMA AUTHORIZATION app; GRANT INSERT ON idem_outbox TO app").await;
     let install = format!("SET LOCAL ROLE app; {SCHEMA}");
-    let error = sqlx::raw_sql(&install).execute(&outbox.pool).await.unwrap_err();
+    let error = sqlx::raw_sql(sqlx::AssertSqlSafe(&*install)).execute(&outbox.pool).await.unwrap_err();
     assert!(error.to_string().contains("app.idem_outbox would hide"), "{error}");
     outbox.execute(&format!("REVOKE INSERT ON idem_outbox FROM app; {install} TABLE app.idem_outbox")).await;
 }

@@ -117,7 +117,6 @@ async fn a_source_waits_for_the_broker_replaces_a_silent_connection_and_closes_w
     source.close().await.unwrap();
 }
 
-/// `release-check` also runs this on the lowest version of lapin.
 #[tokio::test]
 async fn a_delivery_that_fails_after_its_connection_was_lost_is_not_copied() {
     let broker = Rabbit::start().await;

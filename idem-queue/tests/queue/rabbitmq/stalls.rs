@@ -11,7 +11,7 @@ use super::{Rabbit, SERVER, dial, next, started};
 use crate::suite::{Broker, Ledger, consumer, numbers};
 use crate::until;
 
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 fn url(proxy: &Proxy) -> String {
     format!("amqp://127.0.0.1:{}/%2f", proxy.port())

@@ -157,7 +157,7 @@ impl ConnectionLike for Flushing {
         async move {
             let reply = self.0.req_packed_command(command).await;
             let is_load = command.get_packed_command().windows(8).take(32).any(|word| word == b"\r\nLOAD\r\n");
-            if is_load && self.1.fetch_update(Relaxed, Relaxed, |flushes| flushes.checked_sub(1)).is_ok() {
+            if is_load && self.1.try_update(Relaxed, Relaxed, |flushes| flushes.checked_sub(1)).is_ok() {
                 cmd("SCRIPT").arg("FLUSH").exec_async(&mut self.0).await?;
             }
             reply

@@ -110,7 +110,7 @@ async fn assert_silence_is_noticed(response_timeout: Option<Duration>) {
     sleep(ms(2000)).await;
     old_path.black_hole(Direction::ToServer, false);
     pause();
-    sleep(Duration::from_secs(15 * 60)).await;
+    sleep(Duration::from_mins(15)).await;
     resume();
     until(async || gateway.connections().open == 1).await;
 }

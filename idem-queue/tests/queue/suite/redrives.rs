@@ -62,7 +62,7 @@ pub(crate) async fn a_redrive_leaves_old_dead_letters(broker: &impl Broker) {
     sleep(ms(1500)).await;
     let report = broker.redrive_with(Redrive::new().newer_than(written.elapsed().saturating_sub(ms(1000)))).await;
     assert_eq!(counts(&report), [vec![], vec![], vec![("permanent", 2)]]);
-    assert_eq!(broker.redrive_with(Redrive::new().newer_than(Duration::from_secs(3600))).await.total_selected(), 2);
+    assert_eq!(broker.redrive_with(Redrive::new().newer_than(Duration::from_hours(1))).await.total_selected(), 2);
     assert_eq!(broker.redrive_with(Redrive::new().newer_than(Duration::MAX)).await, RedriveReport::default());
 }
 
@@ -83,7 +83,7 @@ pub(crate) async fn a_message_keeps_its_age_through_redrives(broker: &impl Broke
 }
 
 pub(crate) async fn retries_and_outages_count_toward_the_age(broker: &impl Broker) {
-    let hour = Duration::from_secs(3600);
+    let hour = Duration::from_hours(1);
     let first_retry = UNIX_EPOCH.elapsed().unwrap().saturating_sub(2 * hour).as_millis();
     let mut history = History::parse(&format!("1:1:{first_retry}")).unwrap();
     let store = RedisServer::start().unwrap();

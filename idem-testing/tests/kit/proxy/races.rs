@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use idem::testing::{Failure, Simulation, crash_point, proxy};
 use sqlx::postgres::PgConnectOptions;
-use sqlx::{Connection as _, Executor as _, PgConnection, PgPool};
+use sqlx::{AssertSqlSafe, Connection as _, Executor as _, PgConnection, PgPool};
 use test_support::{Postgres, expect_within};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
@@ -185,7 +185,7 @@ fn require_password(server: &Postgres) -> PgConnectOptions {
 /// Pays out an order unless another event has done so.
 async fn pay_out(pool: &PgPool, lock: &str) -> sqlx::Result<()> {
     let mut tx = pool.begin().await?;
-    let unpaid = tx.fetch_optional(format!("SELECT FROM orders WHERE payouts = 0 {lock}").as_str()).await?;
+    let unpaid = tx.fetch_optional(AssertSqlSafe(format!("SELECT FROM orders WHERE payouts = 0 {lock}"))).await?;
     if unpaid.is_some() {
         tx.execute("UPDATE orders SET payouts = payouts + 1").await?;
     }

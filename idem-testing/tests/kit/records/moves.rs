@@ -100,7 +100,7 @@ async fn a_fallback_to_the_first_release_does_not_cover_a_recent_record() {
 #[tokio::test(start_paused = true)]
 async fn another_policy_passes() {
     for changed in [
-        old().with(|builder| builder.policy(Policy::new().retention(Duration::from_secs(3600)))),
+        old().with(|builder| builder.policy(Policy::new().retention(Duration::from_hours(1)))),
         old().with(|builder| builder.policy(Policy::new().at_most_once())),
         old().with(|builder| builder.policy(Policy::new().compress_above(0))),
         program!([name = "pay", key = order, recover = async { Ok(None) }] (order: u32 = 1, cents: u32 = 50)),

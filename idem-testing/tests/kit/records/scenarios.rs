@@ -89,7 +89,7 @@ async fn duplicates_and_retries_within_the_scenario_share_one_line() {
         let call = engine.operation("pay").key("a").fingerprint(&(5,));
         call.run(async |_| Err::<u32, _>(None::<Error>)).await.unwrap_err();
         let (first, concurrent) = tokio::join!(pay("a", 5, SECOND), pay("a", 5, SECOND));
-        assert!(first.is_ok() != concurrent.is_ok());
+        assert_ne!(first.is_ok(), concurrent.is_ok());
         pay_now(engine).await;
         pay("a", 9, SECOND).await.unwrap_err();
     };

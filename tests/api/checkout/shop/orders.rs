@@ -241,7 +241,7 @@ impl Orders {
 
 #[tokio::test(start_paused = true)]
 async fn the_job_does_not_cancel_a_challenge_that_has_just_begun() {
-    let hold = Duration::from_secs(1800);
+    let hold = Duration::from_mins(30);
     let mut world = Orders::new().await;
     world.apply(Event::Pay("declined")).await;
     sleep(hold).await;

@@ -236,7 +236,7 @@ async fn a_refund_under_a_later_key_is_not_repeated_after_the_store_is_lost() {
 async fn the_job_leaves_a_refund_that_may_still_be_in_flight() {
     let mut world = Refunds::new().await;
     world.apply(Event::RefundWithFault(Fault::Timeout)).await;
-    world.run_job(Duration::from_secs(300)).await;
+    world.run_job(Duration::from_mins(5)).await;
     assert_eq!(status(&world.engine, &world.identity()).await, "unknown");
 }
 

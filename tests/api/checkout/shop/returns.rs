@@ -18,7 +18,7 @@ use super::refunds::{self, Refunds, TOTAL};
 use super::{FAULTS, WAIT, World, hang_up, replay, status, survive};
 
 /// The example's `recover_after`.
-const DELAY: Duration = Duration::from_secs(300);
+const DELAY: Duration = Duration::from_mins(5);
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Event {
@@ -123,7 +123,7 @@ impl World for Returns {
         let record = self.world.engine.inspect(&self.world.identity()).await.expect("a reply");
         let waited = match record {
             InspectReply::Known(known) if known.is_unresolved() => {
-                let age = Duration::from_secs(30 * 86_400).saturating_sub(known.expires_in.expect("a TTL"));
+                let age = Duration::from_hours(30 * 24).saturating_sub(known.expires_in.expect("a TTL"));
                 Some(age.min(WAIT).as_secs() / 10)
             }
             _ => None,

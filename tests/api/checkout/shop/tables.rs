@@ -13,7 +13,7 @@ use super::example::postgres::Postgres;
 use super::listings;
 
 const CALLERS: usize = 6;
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 fn payment(id: &str, cents: i64) -> Payment {
     Payment { id: id.to_owned(), cents, status: Status::NeedsCard }
@@ -44,7 +44,7 @@ async fn check_order(db: &dyn Db) -> Result<(), ShopError> {
 
     assert_eq!(at_once(|| db.release("order", "first")).await, CALLERS);
     assert_eq!(db.stock().await?, INITIAL_STOCK);
-    assert!(db.unsettled_orders().await?.is_empty());
+    assert_eq!(db.unsettled_orders().await?, [""; 0]);
 
     db.reserve("order", &second).await?;
     db.release("order", "first").await?;
@@ -55,7 +55,7 @@ async fn check_order(db: &dyn Db) -> Result<(), ShopError> {
     assert_eq!(db.shipments().await?, 1);
     assert_eq!(db.unsettled_orders().await?, ["order"]);
     db.mark_mailed("order").await?;
-    assert!(db.unsettled_orders().await?.is_empty());
+    assert_eq!(db.unsettled_orders().await?, [""; 0]);
     let row = db.order("order").await?;
     assert_eq!((row.cents, row.payment, row.paid_cents, row.is_mailed), (3900, Some(second.id), Some(3900), true));
     Ok(())

@@ -16,7 +16,7 @@ async fn check_settling(server: &impl Server, engine: &Engine, file: &str) {
     let released = |case: &str| floor_and_minutes(&fixtures.iter().find(|it| it.case == case).expect(case).records);
 
     server.load(&[]).await;
-    let call = states::call(engine, "", Policy::new().lease(Duration::from_secs(3600)), 5, true);
+    let call = states::call(engine, "", Policy::new().lease(Duration::from_hours(1)), 5, true);
     call.run(async |_| Err::<String, _>(states::Failure::Timeout)).await.expect_err("a timeout");
     assert_eq!(floor_and_minutes(&server.dump().await), released("timeout"));
 

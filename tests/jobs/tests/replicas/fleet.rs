@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use test_support::{RedisServer, Signal, wait_until};
 
 /// A limit that only a lost tick exceeds.
-const LIMIT: Duration = Duration::from_secs(300);
+const LIMIT: Duration = Duration::from_mins(5);
 
 pub(crate) struct Fleet {
     program: String,

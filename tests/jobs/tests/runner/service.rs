@@ -12,7 +12,7 @@ use test_support::{RedisServer, Signal};
 use tokio::time::{Instant, sleep};
 
 /// A limit that only a stuck worker exceeds.
-const LIMIT: Duration = Duration::from_secs(300);
+const LIMIT: Duration = Duration::from_mins(5);
 
 const UNFINISHED: &str = "SELECT count(*) FROM Jobs WHERE status NOT IN ('Done', 'Killed') AND attempts < max_attempts";
 const GIVEN_UP: &str = "SELECT count(*) FROM Jobs WHERE status != 'Done' AND attempts >= max_attempts";

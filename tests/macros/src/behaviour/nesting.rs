@@ -6,7 +6,7 @@ use std::time::Duration;
 use idem::call::{Call, Errors};
 use idem::{Attempt, Engine, Error, ErrorKind, MemoryStore, OnCrash, Policy, idempotent};
 
-const DAY: Duration = Duration::from_secs(86_400);
+const DAY: Duration = Duration::from_hours(24);
 
 thread_local! {
     static RUNS: Cell<u32> = const { Cell::new(0) };

@@ -135,7 +135,6 @@ fn mutable_arguments_and_long_argument_lists() {
     runs_once(17, async || many(1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1).await);
 }
 
-#[expect(single_use_lifetimes, reason = "it is to be a bound")]
 #[idempotent(key = id)]
 async fn named<'a, 'b: 'a>(id: &'a str, note: &'b str) -> Result<String, Error> {
     ran();

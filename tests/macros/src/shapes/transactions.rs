@@ -47,6 +47,7 @@ async fn lends_on(order: String, mut db: &mut Tx<'_>) -> anyhow::Result<usize> {
     ran();
     insert(db);
     let other = &mut Tx::default();
+    #[expect(clippy::mut_mut, reason = "the binding itself must be mutable")]
     insert(std::mem::replace(&mut db, other));
     insert(db);
     anyhow::ensure!(!order.is_empty(), "no order");

@@ -64,7 +64,7 @@ fn in_chromium_numbers_are_exact_and_labels_stay_text() {
 async fn metrics_of_the_tutorial() -> String {
     let registry = Registry::new();
     let recorder = prometheus_recipe::recorder(&registry).expect("the registry is empty");
-    let _recorder = metrics::set_default_local_recorder(&recorder);
+    let _recorder = metrics_024::set_default_local_recorder(&recorder);
     let server = RedisServer::start().expect("Redis starts");
     let engine = Engine::new(RedisStore::from_url(&server.url()).expect("the URL is valid"));
     let ship = || engine.operation("orders.ship").key("order-2").fingerprint(&());

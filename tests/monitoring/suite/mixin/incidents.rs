@@ -30,7 +30,7 @@ fn assert_setups(is_selected: impl Fn(&str) -> bool) {
     }
     let setups = documents(include_str!("setups.yml")).into_iter().filter(|setup| is_selected(text(&setup["name"])));
     let results: Vec<_> = setups.map(|setup| replay(&setup, &files(&setup))).collect();
-    assert!(!results.is_empty());
+    assert_ne!(results, []);
     let failures: String = results.into_iter().filter_map(Result::err).collect();
     assert!(failures.is_empty(), "{failures}");
 }

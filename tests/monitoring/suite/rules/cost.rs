@@ -21,10 +21,10 @@ const DAY_SECONDS: usize = 86_400;
 async fn scrape() -> Exposition {
     let registry = Registry::new();
     let recorder = prometheus_recipe::recorder(&registry).expect("the registry is empty");
-    let _recorder = metrics::set_default_local_recorder(&recorder);
+    let _recorder = metrics_024::set_default_local_recorder(&recorder);
     let engine = Engine::in_memory();
     let refund = engine.operation("refund").policy(Policy::new().at_most_once()).key("order");
-    let refund = refund.recover(async || Ok::<Option<u32>, Error>(None)).after(Duration::from_secs(300));
+    let refund = refund.recover(async || Ok::<Option<u32>, Error>(None)).after(Duration::from_mins(5));
     refund.run(async |_| Ok::<u32, Error>(1)).await.expect("the call succeeds");
     let _sampler = engine.sample(Duration::from_secs(1));
     tokio::time::sleep(Duration::from_secs(2)).await;

@@ -18,7 +18,7 @@ async fn a_payment_that_runs_twice_after_a_flush_fires_the_incident_alert() {
     }
     let registry = Registry::new();
     let recorder = prometheus_recipe::recorder(&registry).unwrap();
-    let _recorder = metrics::set_default_local_recorder(&recorder);
+    let _recorder = metrics_024::set_default_local_recorder(&recorder);
     let server = RedisServer::start().unwrap();
     let engine = Engine::new(RedisStore::from_url(&server.url()).unwrap());
     let charges = Cell::new(0);

@@ -93,7 +93,7 @@ fn services() -> Vec<Traffic> {
 
 fn scheduled_jobs() -> Vec<Traffic> {
     const SHORT: Duration = Duration::from_millis(200);
-    const LONG: Duration = Duration::from_secs(8 * 60);
+    const LONG: Duration = Duration::from_mins(8);
     let stuck = ("IdemCallStuck", "reports.daily");
     let outer = ("IdemDuplicatesZero", "reports.daily");
     let inner = ("IdemDuplicatesZero", "reports.resource");

@@ -22,7 +22,7 @@ use self::world::{World as _, listings, shop, survive};
 use crate::support::{files, promtool};
 
 const MINUTES: u32 = 32;
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 const CRASH_MINUTE: u32 = 2;
 const RETURNS_SETTLED: &str = "checkout_returns_settled_timestamp_seconds";
 
@@ -76,7 +76,7 @@ enum Trouble {
 
 async fn run_shop(trouble: Trouble) -> Series {
     let recorder = PrometheusBuilder::new().build_recorder();
-    let _guard = metrics_025::set_default_local_recorder(&recorder);
+    let _guard = metrics::set_default_local_recorder(&recorder);
     // The example uses the other version of `metrics`.
     let shops_recorder = DebuggingRecorder::new();
     let _shops_guard = metrics::set_default_local_recorder(&shops_recorder);
@@ -117,7 +117,7 @@ async fn run_shop(trouble: Trouble) -> Series {
         sleep_until(began + minute * MINUTE).await;
         scrape(&recorder.handle().render(), minute, oldest_refund(&engine).await, &mut series);
     }
-    assert!(shop.db.unsettled_orders().await.expect("the orders").is_empty());
+    assert_eq!(shop.db.unsettled_orders().await.expect("the orders"), [""; 0]);
     let settles = matches!(trouble, Trouble::None | Trouble::Timeouts);
     assert_eq!(shop.db.open_returns().await.expect("the returns").is_empty(), settles);
     series.insert(RETURNS_SETTLED.to_owned(), settled);
@@ -235,7 +235,7 @@ async fn a_refund_that_stays_in_doubt_raises_the_pages_alert_and_one_critical_al
 /// Opens a challenge in the first minute, runs the job in each, and ends the challenge after `minutes`.
 async fn run_challenge<R: Recipe>(start: Event, minutes: u32, end: Event) -> Series {
     let recorder = PrometheusBuilder::new().build_recorder();
-    let _guard = metrics_025::set_default_local_recorder(&recorder);
+    let _guard = metrics::set_default_local_recorder(&recorder);
     let mut tries = Tries::<R>::new().await;
     let _sampler = tries.engine().sample(MINUTE / 2);
     let began = Instant::now();

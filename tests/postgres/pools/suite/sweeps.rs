@@ -28,7 +28,7 @@ async fn each_pool_deletes_one_batch_at_a_time() {
         eventually("the pool has its connection", || is_idle(pool)).await;
         assert_eq!(shop.expired(), 500);
     }
-    skip_ahead(Duration::from_secs(120)).await;
+    skip_ahead(Duration::from_mins(2)).await;
     for (shop, pool) in &tenants {
         pay(pool, "later").await.unwrap();
         eventually("the rest is deleted", || shop.stored() == (3, 3)).await;

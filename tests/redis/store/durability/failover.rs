@@ -39,7 +39,6 @@ async fn call_during(engine: &Engine, replicas: u8, fault: impl Future<Output = 
     keys
 }
 
-#[expect(clippy::print_stdout, reason = "reports the measured losses")]
 async fn assert_only_acknowledged_results_are_lost(name: &str, promoted: &RedisServer, keys: Keys) {
     let engine = engine_at(&promoted.url());
     let mut lost = [0, 0];

@@ -44,7 +44,7 @@ async fn ready_fails_only_if_the_engines_own_policy_would_be_refused() {
 #[tokio::test]
 async fn wrappers_keep_the_refusal_and_its_exceptions() {
     let server = evicting_server();
-    let cached = || CachedStore::new(store(&server), 1 << 20, Duration::from_secs(60));
+    let cached = || CachedStore::new(store(&server), 1 << 20, Duration::from_mins(1));
     assert_not_ready(for_payments(cached())).await;
     Engine::new(cached()).ready().await.unwrap();
     #[cfg(feature = "testing")]

@@ -17,7 +17,7 @@ async fn until(mut step: impl AsyncFnMut() -> bool) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(60), repeating).await.expect("the condition holds in time");
+    tokio::time::timeout(Duration::from_mins(1), repeating).await.expect("the condition holds in time");
 }
 
 impl Watcher {

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use super::*;
 
 const LEASE: Duration = Duration::from_secs(30);
-const TTL: Duration = Duration::from_secs(3600);
+const TTL: Duration = Duration::from_hours(1);
 const FAILURES: [Reply; 3] = [Reply::TimedOut, Reply::Disconnected, Reply::Failed];
 
 /// A choice among the replies that a step can get, and its latency in milliseconds.

@@ -100,8 +100,8 @@ fn a_conflict_on_a_free_key_is_tolerated_only_if_its_process_can_have_cached_a_c
     let (mut service, mut history) = simulate(&[]);
     let conflict = conflict_after_the_result(&mut history);
     // The conflict comes more than a lease after the claim has ended.
-    history.calls[conflict].began += Duration::from_secs(60);
-    history.calls[conflict].ended += Duration::from_secs(60);
+    history.calls[conflict].began += Duration::from_mins(1);
+    history.calls[conflict].ended += Duration::from_mins(1);
     assert_fails_at_once(FREE_KEY, &service, &history);
 
     service.backend.is_cached = true;

@@ -99,7 +99,7 @@ impl Servers {
     }
 
     pub(super) fn list(&self, servers: Range<usize>, request: &List, now: Duration) -> Vec<Found> {
-        let prefix = request.name.as_deref().map(Identity::prefix_of).unwrap_or_default();
+        let prefix = request.name.as_deref().map_or_default(Identity::prefix_of);
         self.all[servers].iter().flat_map(|server| server.records.list(&prefix, now)).collect()
     }
 

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use super::exporter::{Exporter, is_read, samples};
 
 pub(super) const MINUTES: u32 = 24 * 60;
-pub(super) const MINUTE: Duration = Duration::from_secs(60);
+pub(super) const MINUTE: Duration = Duration::from_mins(1);
 
 /// The scrapes of each process of a service.
 pub(super) struct Day(pub(super) Vec<Scrapes>);
@@ -32,7 +32,7 @@ impl Day {
     /// Runs `traffic` with the number of each minute, in one process and on a paused clock.
     pub(super) fn of(traffic: impl AsyncFn(u32)) -> Self {
         let exporter = Exporter::new();
-        let _recording = metrics_025::set_default_local_recorder(&exporter);
+        let _recording = metrics::set_default_local_recorder(&exporter);
         let mut scrapes = Scrapes::default();
         // The runtime outlives the check for faults, because dropping it cancels the calls that are still running.
         let runtime = paused_runtime();
@@ -50,7 +50,7 @@ impl Day {
     /// Runs `traffic` on the real clock, and repeats its scrapes for a day. It calls its argument to end each minute.
     pub(super) fn repeating(traffic: impl AsyncFnOnce(&mut dyn FnMut())) -> Self {
         let exporter = Exporter::new();
-        let _recording = metrics_025::set_default_local_recorder(&exporter);
+        let _recording = metrics::set_default_local_recorder(&exporter);
         let mut scrapes = Scrapes::default();
         let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
         runtime.block_on(async {

@@ -93,7 +93,7 @@ impl Replica {
         let firing = Box::pin(schedule.fire(minute, has_just_started, self.stop.clone()));
         let mut task = Box::pin(idem::with_engine(self.engine.clone(), firing));
         let exporter = Arc::clone(&self.exporter);
-        self.tasks.spawn(poll_fn(move |cx| metrics_025::with_local_recorder(&*exporter, || task.as_mut().poll(cx))));
+        self.tasks.spawn(poll_fn(move |cx| metrics::with_local_recorder(&*exporter, || task.as_mut().poll(cx))));
     }
 
     /// Shuts down as the page's `main` does, shortly after the tick.
