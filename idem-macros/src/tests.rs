@@ -132,7 +132,7 @@ fn patterns_count_by_what_they_bind() {
                 i @ (Ok(k) | Err(k)): Result<u8, u8>) -> R { todo!() }
         },
     );
-    assert_in(&expansion, "f( (a, _): (u8, u8), [b, .., c, ]: [u8; 9], &d: &u8, P { x: e, g, .. }: P, ref h: H, _: I,");
+    assert_in(&expansion, "f( (a, _): (u8, u8), [b, .., c]: [u8; 9], &d: &u8, P { x: e, g, .. }: P, ref h: H, _: I,");
     assert_eq!(steps(&expansion), ".key(&a) .arg(&b) .arg(&c) .arg(&d) .arg(&e) .arg(&g) .arg(&h) .arg(&i) .arg(&k)");
     assert_in(&expansion, "let mut a = a;");
     assert_in(&expansion, "let mut g = g;");

@@ -15,6 +15,14 @@ fn raw(text: impl Into<String>) -> Box<RawValue> {
     RawValue::from_string(text.into()).expect("valid JSON")
 }
 
+/// Serializes like a `RawValue`, whose constructors reject an object that starts with the key.
+#[derive(Serialize)]
+#[serde(rename = "$serde_json::private::RawValue")]
+struct Unchecked<'a> {
+    #[serde(rename = "$serde_json::private::RawValue")]
+    text: &'a str,
+}
+
 /// A client's map of strings, as a service would echo it.
 fn echoed() -> Value {
     json!({ KEY: text(100) })
@@ -30,7 +38,7 @@ fn a_nested_argument_is_compared_as_bytes() {
         text(100).replacen('{', "{ \n\t\r", 1),
         format!(r#"["{{", {{"$a": {}}}]"#, text(100)),
     ];
-    let fingerprints = || spellings.each_ref().map(|text| Fingerprint::of(&raw(text)).unwrap());
+    let fingerprints = || spellings.each_ref().map(|text| Fingerprint::of(&Unchecked { text }).unwrap());
     let first = fingerprints();
     assert_eq!(fingerprints(), first);
     assert!(!first[1..].contains(&first[0]));
@@ -74,7 +82,9 @@ fn a_result_with_the_name_inside_a_string_is_replayed() {
 
 #[test]
 fn a_raw_result_is_replayed() {
-    assert_eq!(Codec::Json.replayed(&raw(text(100))).unwrap().get(), text(100));
+    // `serde_json` rejects the key only as the first one.
+    let text = text(100).replacen('{', r#"{"a":1,"#, 1);
+    assert_eq!(Codec::Json.replayed(&raw(&text)).unwrap().get(), text);
 }
 
 #[test]

@@ -45,7 +45,7 @@ async fn mistakes_are_errors_and_a_report_writes_nothing() {
     for (names, login, expected) in [
         ("qq --group g", "", "No such key 'qq'"),
         ("q --group gg", "", "consumer group 'gg'"),
-        ("q --group g", "limited:hunter2@", "uthentication"),
+        ("q --group g", "limited:hunter2@", "invalid username-password"),
         ("q --group g", "limited:secret@", "permission"),
     ] {
         let text = shell
