@@ -167,7 +167,8 @@ fn a_branch_that_never_idles_does_not_hold_a_reply_forever() {
 fn a_branch_that_polls_often_stays_within_the_limit_of_points() {
     assert_polling_ends(async || {
         std::thread::sleep(Duration::from_micros(400));
-        tokio::task::yield_now().await;
+        // Mere yields would soon stop counting as points.
+        tokio::task::spawn_blocking(|| ()).await.unwrap();
     });
 }
 
