@@ -1,5 +1,5 @@
-//! Re-authenticates open connections when their credentials rotate. redis-rs can do this too, but it stops updating a
-//! connection after one failed `AUTH`.
+//! Re-authenticates open connections when their credentials rotate. redis-rs can do this too, but it does not retry a
+//! failed `AUTH`.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -30,7 +30,8 @@ async fn charge(order: &str, seconds: u64) -> Result<u64, Error> {
     Ok(seconds)
 }
 
-/// Makes calls under the current recorder, and runs `observe` while two of them are in flight and two Redis stores are connected.
+/// Makes calls under the current recorder, and runs `observe` while two of them are in flight and two Redis stores are
+/// connected.
 fn exercise<T>(observe: impl FnOnce() -> T) -> T {
     let server = RedisServer::start().expect("Redis starts");
     let real = Builder::new_current_thread().enable_all().build().expect("the runtime starts");

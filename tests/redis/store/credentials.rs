@@ -132,24 +132,17 @@ async fn rotation_continues_after_a_rejected_auth() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pool_recovers_from_a_timed_out_auth() {
+async fn a_pool_recovers_from_a_rejected_auth() {
     let server = server();
-    for user in ["first", "second", "third"] {
-        add_user(&server, user);
-    }
+    add_user(&server, "first");
     let (credentials, updates) = watch::channel(login("first"));
     let config = redis::AsyncConnectionConfig::new().set_credentials_provider(Provider(updates));
     let manager = deadpool_redis::Manager::new_with_config(server.url(), config).unwrap();
     let engine = patient(RedisStore::new(deadpool_redis::Pool::builder(manager).build().unwrap()));
     until_it_succeeds(&engine, "before").await;
-    server.freeze().unwrap();
-    credentials.send_replace(login("second"));
-    // redis-rs ends its subscription when `AUTH` times out.
-    expect_within(MAX_WAIT, || credentials.receiver_count() == 1);
-    server.thaw().unwrap();
-    credentials.send_replace(login("third"));
+    publish_early(&server, &credentials, "second");
+    add_user(&server, "second");
     run(&server, "ACL SETUSER first -@all");
-    run(&server, "ACL SETUSER second -@all");
     until_it_succeeds(&engine, "after").await;
 }
 
@@ -159,9 +152,7 @@ async fn replicated_calls_on_a_pool_recover_when_the_old_user_loses_its_permissi
     let replica = server();
     run(&replica, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
     expect_within(MAX_WAIT, || replica.is_in_sync());
-    for user in ["first", "second", "third"] {
-        add_user(&primary, user);
-    }
+    add_user(&primary, "first");
     let (credentials, updates) = watch::channel(login("first"));
     let config = redis::AsyncConnectionConfig::new().set_credentials_provider(Provider(updates));
     let manager = deadpool_redis::Manager::new_with_config(primary.url(), config).unwrap();
@@ -171,22 +162,9 @@ async fn replicated_calls_on_a_pool_recover_when_the_old_user_loses_its_permissi
     let engine = Engine::builder(store).store_timeout(MAX_WAIT).policy(policy).build().unwrap();
     until_it_succeeds(&engine, "before").await;
 
-    // `AUTH` times out behind a blocked `WAIT`, so redis-rs stops updating that connection only.
-    replica.freeze().unwrap();
-    let blocked = tokio::spawn({
-        let engine = engine.clone();
-        async move { call(&engine, "during").await }
-    });
-    expect_within(MAX_WAIT, || primary.info("clients").contains("blocked_clients:1"));
-    let subscribers = credentials.receiver_count();
-    credentials.send_replace(login("second"));
-    expect_within(MAX_WAIT, || credentials.receiver_count() < subscribers);
-    replica.thaw().unwrap();
-    assert!(blocked.await.unwrap().unwrap());
-
-    credentials.send_replace(login("third"));
-    expect_within(MAX_WAIT, || reply(&primary, "CLIENT LIST").contains("user=third"));
+    // Confirmations have their own connection, which keeps the old login too.
+    publish_early(&primary, &credentials, "second");
+    add_user(&primary, "second");
     run(&primary, "ACL SETUSER first -@all");
-    run(&primary, "ACL SETUSER second -@all");
     until_it_succeeds(&engine, "after").await;
 }

@@ -139,7 +139,7 @@ async fn configuration_errors_are_not_retried() {
     let broker = Streams::start().await;
     broker.query::<()>("SET q text").await;
     broker.query::<()>("ACL SETUSER limited on >secret ~other +@all").await;
-    for (user, expected) in [("", "wrongtype"), ("limited:secret@", "permission"), ("limited:secret2@", "auth")] {
+    for (user, expected) in [("", "wrongtype"), ("limited:secret@", "permission"), ("limited:secret2@", "wrongpass")] {
         let url = broker.server.url().replace("//", &format!("//{user}"));
         let start = async {
             let source = RedisStreams::connect(connector(&url), "q", "g").await?;

@@ -10,7 +10,6 @@ use std::time::{Duration, UNIX_EPOCH};
 use idem::Engine;
 use idem::metrics::{COUNTED_SINCE_SECONDS, OLDEST_UNRESOLVED_SECONDS};
 use metrics_exporter_prometheus::PrometheusBuilder;
-use metrics_util::debugging::{DebugValue, DebuggingRecorder};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep_until};
 
@@ -77,9 +76,6 @@ enum Trouble {
 async fn run_shop(trouble: Trouble) -> Series {
     let recorder = PrometheusBuilder::new().build_recorder();
     let _guard = metrics::set_default_local_recorder(&recorder);
-    // The example uses the other version of `metrics`.
-    let shops_recorder = DebuggingRecorder::new();
-    let _shops_guard = metrics::set_default_local_recorder(&shops_recorder);
     let mut settled = vec![0.0];
     let shop = shop();
     let engine = Engine::in_memory();
@@ -112,7 +108,7 @@ async fn run_shop(trouble: Trouble) -> Series {
             }
             shop.provider.account().faults.clear();
             shop.report_open_returns().await.expect("the returns");
-            settled.push(began.elapsed().as_secs_f64() - reported_age(&shops_recorder));
+            settled.push(began.elapsed().as_secs_f64() - reported_age(&recorder.handle().render()));
         }
         sleep_until(began + minute * MINUTE).await;
         scrape(&recorder.handle().render(), minute, oldest_refund(&engine).await, &mut series);
@@ -125,11 +121,9 @@ async fn run_shop(trouble: Trouble) -> Series {
 }
 
 /// Returns how many seconds the example's gauge is behind the wall clock.
-fn reported_age(recorder: &DebuggingRecorder) -> f64 {
-    let mut series = recorder.snapshotter().snapshot().into_vec().into_iter();
-    let found = series.find(|(key, ..)| key.key().name() == RETURNS_SETTLED);
-    let Some((.., DebugValue::Gauge(settled))) = found else { panic!("no gauge") };
-    UNIX_EPOCH.elapsed().expect("a time").as_secs_f64() - settled.0
+fn reported_age(text: &str) -> f64 {
+    let settled = text.lines().find_map(|line| line.strip_prefix(RETURNS_SETTLED)).expect("the gauge");
+    UNIX_EPOCH.elapsed().expect("a time").as_secs_f64() - settled.trim().parse::<f64>().expect("a number")
 }
 
 /// Returns the age of the oldest refund in doubt on the paused clock, which its TTL follows.
