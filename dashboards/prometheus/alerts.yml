@@ -120,7 +120,7 @@ groups:
           severity: "critical"
         annotations:
           action: "If the operation has `recover_after`, retry the call instead of resolving it, because rejecting a pending request can pay twice. Otherwise, list the unresolved records, check the downstream system, and resolve each."
-          description: "An attempt crashed under `at_most_once` or OnCrash::Refuse, returned an unclassified error under `at_most_once` or `recover`, or returned an `unknown` error. Its key is blocked until an operator or `recover` resolves it, or the record expires."
+          description: "An attempt crashed under `at_most_once` or OnCrash::Refuse, returned an unclassified error under `at_most_once` or `recover`, or returned an `unknown` error. Its key is blocked until an operator or `recover` resolves it."
           runbook: "dashboards/runbook.md#idemunknownoutcomes"
           summary: "Calls to {{ $labels.operation }} found or recorded an unknown outcome"
       - alert: IdemRecoveryStuck

@@ -17,7 +17,8 @@ use crate::output::Output;
 /// Redis pipelines concurrent requests on one connection, and SQLite runs them in one transaction.
 const CONCURRENCY: usize = 128;
 
-const ONLY_REDIS: &str = "--prefix, --seeds, --sentinels, --tls-* and their environment variables only apply to Redis";
+const ONLY_REDIS: &str =
+    "--prefix, --seeds, --sentinels, --tls-*, --allow-* and their environment variables only apply to Redis";
 
 #[derive(clap::Args)]
 #[command(next_help_heading = "Connection")]
@@ -69,9 +70,28 @@ struct RedisOptions {
     /// A certificate name to accept from servers that are reached by IP address
     #[arg(long, global = true, env = "IDEM_TLS_SERVER_NAME", value_name = "NAME")]
     tls_server_name: Option<String>,
+    #[arg(skip)]
+    allowances: Allowances,
+}
+
+/// The options with which a service lifts a refusal of its Redis store.
+#[derive(clap::Args, Clone, Copy, Default, PartialEq)]
+#[command(about = None, long_about = None)]
+pub(crate) struct Allowances {
+    /// On Redis: the service's store has `allow_eviction`
+    #[arg(long)]
+    allow_eviction: bool,
+    /// On Redis: the service's store has `allow_data_loss`
+    #[arg(long)]
+    allow_data_loss: bool,
 }
 
 impl Connection {
+    pub(crate) fn with(mut self, allowances: Allowances) -> Self {
+        self.redis.allowances = allowances;
+        self
+    }
+
     /// Validates the options, and prints any warnings about them. The first request connects.
     pub(crate) fn open(&self, out: &Output) -> Result<Backend, Error> {
         let backend = self.open_quietly()?;
@@ -242,6 +262,12 @@ impl RedisOptions {
             }
             if let Some(name) = &self.tls_server_name {
                 builder = builder.tls_server_name(name);
+            }
+            if self.allowances.allow_eviction {
+                builder = builder.allow_eviction();
+            }
+            if self.allowances.allow_data_loss {
+                builder = builder.allow_data_loss();
             }
             builder.build()
         };

@@ -1,14 +1,19 @@
 //! Reads the keys that `--downstream` prints.
 
 use std::cell::Cell;
+use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use idem::Identity;
-use idem::store::protocol::Found;
+use idem::store::protocol::{Found, InspectReply};
 
 use crate::backend::Backend;
 use crate::error::is_denial;
 use crate::output::Output;
+use crate::summary;
+
+/// The shortest time for which the number of a provider key is stored.
+const NUMBERS_TTL: Duration = Duration::from_hours(14 * 24);
 
 /// The latest key that a record's body has derived, or `None` if the user may not read its number.
 ///
@@ -21,19 +26,29 @@ pub(crate) struct Downstream<'a> {
     label: Option<&'a str>,
     /// Once this is set, no more requests are sent, because each denial counts as a violation on the server.
     is_denied: Cell<bool>,
+    /// Whether a first key was returned for a blocked record that may have outlasted the number of a later one.
+    is_uncertain: Cell<bool>,
 }
 
 impl<'a> Downstream<'a> {
     pub(crate) fn new(backend: &'a Backend, label: Option<&'a str>) -> Self {
-        Self { backend, label, is_denied: Cell::new(false) }
+        Self { backend, label, is_denied: Cell::new(false), is_uncertain: Cell::new(false) }
     }
 
     /// Returns the key of one record, if there is a label.
-    pub(crate) async fn key(&self, identity: &Identity) -> Result<Option<DownstreamKey>, idem::Error> {
+    pub(crate) async fn key(
+        &self,
+        identity: &Identity,
+        reply: &InspectReply,
+    ) -> Result<Option<DownstreamKey>, idem::Error> {
         let Some(label) = self.label else { return Ok(None) };
         if !self.is_denied.get() {
             match self.backend.engine.provider_key(identity, label).await {
-                Ok(key) => return Ok(Some(DownstreamKey(Some(key)))),
+                Ok(key) => {
+                    let is_old = summary::known(reply).is_some_and(|it| it.is_unresolved() && it.age() >= NUMBERS_TTL);
+                    self.is_uncertain.update(|was| was || (is_old && key == identity.downstream_key(label)));
+                    return Ok(Some(DownstreamKey(Some(key))));
+                }
                 Err(error) if is_denial(&error) => self.is_denied.set(true),
                 Err(error) => return Err(error),
             }
@@ -43,12 +58,19 @@ impl<'a> Downstream<'a> {
 
     /// Reads the keys of a page concurrently, and returns them in its order.
     pub(crate) async fn keys(&self, page: &[Found]) -> Result<Vec<Option<DownstreamKey>>, idem::Error> {
-        let reads = stream::iter(page).map(|found| self.key(&found.identity));
+        let reads = stream::iter(page).map(|found| self.key(&found.identity, &found.reply));
         reads.buffered(self.backend.concurrency()).try_collect().await
     }
 
-    /// Says why keys were not printed, if that happened.
+    /// Says why keys were not printed or may be wrong, if that happened.
     pub(crate) fn explain(&self, out: &Output) {
+        if self.is_uncertain.get() {
+            out.remark(
+                "A blocked record is over 14 days old. If an operator has blocked it, or a release before 0.4.0 has \
+                 made its attempt, the number of its provider key may have expired. In that case, also look for the \
+                 key followed by -1, -2 and so on.",
+            );
+        }
         if self.is_denied.get() {
             out.remark(
                 "Downstream keys are unknown, because this user may not read the records that number them. Allow it \

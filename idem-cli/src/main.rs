@@ -111,7 +111,7 @@ async fn main() -> ExitCode {
 
 async fn run(Cli { command, connection, json }: Cli, out: &mut Output) -> Result<(), Error> {
     match command {
-        Command::Doctor(args) => doctor::run(&args, &connection.open_quietly()?, out).await,
+        Command::Doctor(args) => doctor::run(&args, &connection.with(args.allowances).open_quietly()?, out).await,
         Command::Ls(args) => ls::run(&args, &connection.open(out)?, out).await,
         Command::Stats(args) => stats::run(&args, &connection.open(out)?, out).await,
         Command::Show(args) => show::run(&args, &connection.open(out)?, out).await,

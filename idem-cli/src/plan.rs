@@ -95,7 +95,7 @@ impl Plan {
             "--retention and --durability do not apply to a rejected attempt"
         } else if is_absent && matches!(*self.change, Change::Forget) {
             "an absent record cannot be forgotten"
-        } else if is_absent && self.options.retention.is_none() {
+        } else if is_absent && self.options.retention.is_none() && !matches!(*self.change, Change::Unknown) {
             "--retention is required for an absent record; use the operation's own"
         } else if is_absent && is_blank(&self.id) {
             "the operation or the key is blank, so no call would find this record"

@@ -28,6 +28,7 @@ pub(crate) struct Summary<'a> {
     started_at: Option<String>,
     age_seconds: Option<u64>,
     ttl_seconds: Option<u64>,
+    until_resolved: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     downstream_key: Option<DownstreamKey>,
 }
@@ -46,6 +47,7 @@ impl<'a> Summary<'a> {
             started_at: known.and_then(|known| started_at(known.fence)),
             age_seconds: known.map(|known| known.age().as_secs()),
             ttl_seconds: known.and_then(|known| known.expires_in).map(|ttl| ttl.as_secs()),
+            until_resolved: known.is_some_and(Inspection::lasts_until_resolved),
             downstream_key,
         }
     }
@@ -64,6 +66,9 @@ pub(crate) fn status(reply: &InspectReply) -> &'static str {
 }
 
 pub(crate) fn ttl(known: &Inspection) -> String {
+    if known.lasts_until_resolved() {
+        return "until resolved".to_owned();
+    }
     known.expires_in.map_or_else(|| "none".to_owned(), text::duration)
 }
 

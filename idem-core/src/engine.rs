@@ -7,6 +7,7 @@ pub(crate) mod builder;
 mod confirm;
 pub(crate) mod fallback;
 pub(crate) mod forget;
+pub(crate) mod generation;
 mod names;
 pub(crate) mod nesting;
 pub(crate) mod owned;
@@ -177,14 +178,18 @@ impl Engine {
         Ok(tokio::time::timeout_at(deadline, self.check_claim_level()).await.unwrap_or(Ok(()))?)
     }
 
-    /// Checks that the stores can serve calls under `policy`.
-    async fn check_stores(&self, policy: Policy) -> Result<(), NotReady> {
+    /// Checks that the stores can serve calls under `policy`. Returns why the store would refuse a call that must not
+    /// repeat, if the policy is not of that kind.
+    async fn check_stores(&self, policy: Policy) -> Result<Option<String>, NotReady> {
         let deadline = tokio::time::Instant::now() + READY_TIMEOUT;
-        if let Err(cause) = self.store().ready(deadline).await
-            && !(policy.get_on_crash() == OnCrash::Rerun
-                && matches!(cause.downcast_ref(), Some(Flaw::MayLoseRecords(_))))
-        {
-            return Err(cause.into());
+        let mut refusal = None;
+        if let Err(cause) = self.store().ready(deadline).await {
+            match cause.downcast_ref() {
+                Some(Flaw::MayLoseRecords(reason)) if policy.get_on_crash() == OnCrash::Rerun => {
+                    refusal = Some(reason.clone());
+                }
+                _ => return Err(cause.into()),
+            }
         }
         for fallback in self.fallback_engines() {
             if let Err(cause) = fallback.store().ready(deadline).await
@@ -193,7 +198,7 @@ impl Engine {
                 return Err(Cause::from(format!("the fallback store is not ready: {cause}")).into());
             }
         }
-        Ok(())
+        Ok(refusal)
     }
 
     /// Shuts down gracefully, waiting up to `limit` for running calls and deferred writes, and returns how many remain.

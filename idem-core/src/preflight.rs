@@ -114,6 +114,9 @@ pub struct Preflight {
     /// An optional improvement that `idem doctor` mentions. It is no risk, and so no warning. Not public API.
     #[doc(hidden)]
     pub suggestion: Option<&'static str>,
+    /// Why the store would refuse a new key of a call that must not repeat, for `idem doctor`. Not public API.
+    #[doc(hidden)]
+    pub refusal: Option<String>,
 }
 
 impl Preflight {

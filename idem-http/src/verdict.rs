@@ -45,7 +45,7 @@ pub enum Verdict {
     /// This attempt had no side effect. A corrected request may reuse the key, unless an earlier attempt may have had
     /// one.
     Reject,
-    /// The outcome is unknown. The key is blocked until its record expires or an operator calls
+    /// The outcome is unknown. The key is blocked until an operator calls
     /// [`Engine::resolve`](idem_core::Engine::resolve), for example with a [`KeptResponse`](crate::KeptResponse).
     Unknown,
 }

@@ -44,5 +44,14 @@ end
 if is_absent and not may_restore then
   return 'absent'
 end
-redis.call('SET', key, finished_record, 'PX', retention)
+local written = redis.pcall('SET', key, finished_record, 'PX', retention)
+if written.err then
+  if not string.find(written.err, 'OOM', 1, true) then
+    return written
+  end
+  -- The server has reached `maxmemory`, so it rejects SET but still accepts PEXPIRE. It stops enforcing the limit once
+  -- a script has written. New claims are still refused, so only the results of running calls can exceed the limit.
+  redis.call('PEXPIRE', key, retention)
+  redis.call('SET', key, finished_record, 'PX', retention)
+end
 return is_absent and 'restored' or 'completed'

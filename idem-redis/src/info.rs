@@ -36,6 +36,11 @@ pub(crate) fn command(section: &str) -> Cmd {
     redis::cmd("INFO").arg(section).take()
 }
 
+/// Returns the command that counts backups and flushes. Its reply is optional, so it is not one of the [`commands`].
+pub(crate) fn statistics_command() -> Cmd {
+    command("commandstats")
+}
+
 /// Returns the commands that describe a server. [`Sections::read`] takes their replies.
 pub(crate) fn commands() -> impl Iterator<Item = Cmd> {
     SETTINGS.into_iter().map(command).chain(identity_commands())
@@ -50,7 +55,9 @@ pub(crate) fn identity_commands() -> impl Iterator<Item = Cmd> {
 pub(crate) fn read_identity(
     replies: &mut impl Iterator<Item = Result<Value, RequestError>>,
 ) -> Result<Option<Info>, RequestError> {
-    match replies.take(IDENTITY.len()).map(|reply| reply.map(text)).collect() {
+    // Take every reply even after a denial, so that the caller finds the next command's.
+    let sections: Vec<_> = replies.take(IDENTITY.len()).collect();
+    match sections.into_iter().map(|reply| reply.map(text)).collect() {
         Ok(identity) => Ok(Some(Info(identity))),
         Err::<_, RequestError>(error) if error.is_denied() => Ok(None),
         Err(error) => Err(error),
@@ -108,6 +115,11 @@ impl Info {
         field(&self.0, name).filter(|value| !value.is_empty())
     }
 
+    /// Adds the fields of another reply to `INFO`.
+    pub(crate) fn add(&mut self, section: Value) {
+        self.0.extend(["\n", &text(section)]);
+    }
+
     pub(crate) fn number(&self, name: &str) -> Option<u64> {
         self.field(name)?.parse().ok()
     }
@@ -144,18 +156,58 @@ impl Info {
         self.field(NO_MEMORY_PERMISSION).is_some()
     }
 
-    /// Whether the server is known to be a primary whose recent writes exist only in its memory.
+    /// Whether the AOF is enabled, but the rewrite that creates its file may be unfinished.
+    ///
+    /// Redis does not say whether a rewrite is the first. However, only `CONFIG SET` starts such a rewrite, Redis
+    /// schedules it again after a failure, and only a successful one gives the file a base size.
+    pub(crate) fn may_be_creating_aof(&self) -> bool {
+        let is_set = |name| self.number(name) == Some(1);
+        // Before Redis 7.0, the statistics have no subcommands.
+        let is_as_started = self.calls("info") > 0
+            && ["config", "config|set", "config|resetstat"].iter().all(|command| self.calls(command) == 0);
+        let is_first_rewrite = is_set("aof_rewrite_in_progress") && self.number("aof_base_size") == Some(0);
+        is_set("aof_enabled") && !is_as_started && (is_set("aof_rewrite_scheduled") || is_first_rewrite)
+    }
+
+    /// Whether the server has failed to create its AOF, and is trying again.
+    pub(crate) fn has_unwritten_aof(&self) -> bool {
+        self.may_be_creating_aof() && self.field("aof_last_bgrewrite_status") == Some("err")
+    }
+
+    /// Whether the server is known to be a primary whose recent writes exist nowhere else, except in an AOF.
     ///
     /// A promoted replica has no replica either, until the old primary returns. Calls must continue meanwhile, so a
     /// server that has replicated does not count. Nor does Amazon's service with a transaction log of its own.
-    pub(crate) fn is_volatile(&self) -> bool {
+    pub(crate) fn is_alone(&self) -> bool {
         let has_own_log = self.field("os") == Some("Amazon MemoryDB");
-        let is_alone = self.are_zero(["aof_enabled", "connected_slaves"]) && !self.is_replica();
-        is_alone && !has_own_log && self.has_never_replicated()
+        let (Some(clients), Some(offset)) = (self.number("connected_slaves"), self.number("master_repl_offset")) else {
+            return false;
+        };
+        let is_unreplicated = (clients == 0 && self.has_never_replicated(offset))
+            || (clients <= self.calls("sync") && self.has_served_only_backups());
+        is_unreplicated && !self.is_replica() && !has_own_log
     }
 
-    fn has_never_replicated(&self) -> bool {
-        let Some(offset) = self.number("master_repl_offset") else { return false };
+    /// Whether the statistics show that nothing but backups has started the server's replication.
+    ///
+    /// A backup, as by `redis-cli --rdb`, leaves a backlog and an offset as a replica does, and the server restores those
+    /// from its snapshot after a restart. However, a backup sends `SYNC`, and a replica `PSYNC`.
+    fn has_served_only_backups(&self) -> bool {
+        // Each of these shows a replica or a promotion, or that the statistics may have lost one.
+        const SIGNS: [&str; 5] = ["psync", "replicaof", "slaveof", "cluster|failover", "config|resetstat"];
+        let backups = self.calls("sync");
+        let has_had_no_primary = match self.number("total_net_repl_input_bytes") {
+            Some(bytes) => bytes == 0,
+            // Before Redis 7.0, a cluster's automatic promotion leaves no sign, and a restart restores no backlog.
+            None => backups > 0 && self.mode() != Some("cluster"),
+        };
+        // A managed service can rename or hide `PSYNC`, but these counters still include it.
+        let has_had_no_replica = self.number("sync_full") == Some(backups) && self.number("sync_partial_ok") == Some(0);
+        let has_statistics = self.calls("info") > 0;
+        has_statistics && has_had_no_primary && has_had_no_replica && SIGNS.iter().all(|sign| self.calls(sign) == 0)
+    }
+
+    fn has_never_replicated(&self, offset: u64) -> bool {
         // The offset alone does not tell. It is still 0 in a pair that has had no write, which has a backlog, however.
         // From Redis 7.0, it also rises when a server drops expired keys from its snapshot at startup.
         self.number("repl_backlog_active") != Some(1)

@@ -21,7 +21,7 @@ pub(crate) async fn check_primaries(topology: &Topology, refused: Risks, since: 
     let primaries = topology.known_primaries();
     let checks = primaries.iter().map(|node| async move {
         let connection = node.connection(Purpose::Calls).await.ok()?;
-        if connection.is_older_than(since) {
+        if connection.is_older_than(since) || connection.risks().is_stale() {
             node.check_risks(&connection).await;
         }
         let found = connection.risks().among(refused);

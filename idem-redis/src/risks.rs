@@ -17,16 +17,20 @@ impl Risks {
     pub(crate) const MAY_EVICT: Self = Self(2);
     /// The server's recent writes exist only in its memory.
     const VOLATILE: Self = Self(4);
+    /// The same, because the server has failed to create its AOF.
+    const UNWRITTEN_AOF: Self = Self(8);
 
     /// Returns the risks that a store with these options does not accept.
     pub(crate) fn refused(allows_eviction: bool, allows_data_loss: bool) -> Self {
-        (Self::EVICTS | Self::MAY_EVICT).only_if(!allows_eviction) | Self::VOLATILE.only_if(!allows_data_loss)
+        (Self::EVICTS | Self::MAY_EVICT).only_if(!allows_eviction)
+            | (Self::VOLATILE | Self::UNWRITTEN_AOF).only_if(!allows_data_loss)
     }
 
     fn of(info: &Info) -> Self {
         Self::EVICTS.only_if(info.evicts())
             | Self::MAY_EVICT.only_if(info.lacks_memory_permission())
-            | Self::VOLATILE.only_if(info.is_volatile())
+            | Self::VOLATILE.only_if(info.number("aof_enabled") == Some(0) && info.is_alone())
+            | Self::UNWRITTEN_AOF.only_if(info.has_unwritten_aof() && info.is_alone())
     }
 
     fn only_if(self, condition: bool) -> Self {
@@ -49,14 +53,21 @@ impl Risks {
             (
                 Self::MAY_EVICT,
                 "denies INFO memory, which shows whether it evicts records",
-                "grant the Redis user +info, or if you have verified that the server does not evict, call \
-                 RedisStoreBuilder::allow_eviction",
+                "grant the Redis user +info, or if you have verified that the server does not evict, and also that it \
+                 has an AOF or a replica, call RedisStoreBuilder::allow_eviction, which then vouches for both",
             ),
             (
                 Self::VOLATILE,
                 "has neither an AOF nor a replica, and loses records in a crash",
-                "run CONFIG SET appendonly yes and then add that to its configuration, or if it keeps its data in \
-                 another way, call RedisStoreBuilder::allow_data_loss",
+                "if its directory has an AOF from an earlier run, restart it with appendonly yes in its configuration, \
+                 because enabling that while it runs overwrites the file; otherwise, run CONFIG SET appendonly yes and \
+                 then add that to its configuration, or if it keeps its data in another way, call \
+                 RedisStoreBuilder::allow_data_loss",
+            ),
+            (
+                Self::UNWRITTEN_AOF,
+                "has failed to create its AOF, has no replica, and loses records in a crash",
+                "remove the cause that its log names, such as a full disk, and then run BGREWRITEAOF",
             ),
         ];
         let found = texts.into_iter().filter(|&(risk, ..)| !(self & risk).is_empty());
@@ -103,7 +114,9 @@ impl KnownRisks {
     pub(crate) fn update(&self, info: &Info) {
         self.found.store(Risks::of(info).0, Ordering::Relaxed);
         // While a server loads a snapshot, it has a replication backlog even if it has never had a replica.
-        self.is_stale.store(info.number("loading") == Some(1), Ordering::Relaxed);
+        let is_loading = info.number("loading") == Some(1);
+        // The rewrite that creates an AOF can still fail.
+        self.is_stale.store(is_loading || info.may_be_creating_aof(), Ordering::Relaxed);
         let is_visible = ["maxmemory_policy", "aof_enabled"].iter().any(|name| info.field(name).is_some());
         self.is_visible.store(is_visible, Ordering::Relaxed);
     }
@@ -115,7 +128,12 @@ impl KnownRisks {
 
     /// Whether the server must be queried before a call can rely on it to have none of `risks`.
     pub(crate) fn needs_check(&self, risks: Risks) -> bool {
-        !risks.is_empty() && (self.is_stale.load(Ordering::Relaxed) || !self.among(risks).is_empty())
+        !risks.is_empty() && (self.is_stale() || !self.among(risks).is_empty())
+    }
+
+    /// Whether the server's last reply may no longer hold.
+    pub(crate) fn is_stale(&self) -> bool {
+        self.is_stale.load(Ordering::Relaxed)
     }
 
     /// Whether the server reveals its settings, so that querying them again can find a new risk.
@@ -155,6 +173,63 @@ mod tests {
         ] {
             let expected = Risks::VOLATILE.only_if(is_volatile);
             assert_eq!(Risks::of(&info(&format!("{UNPERSISTED} {fields}"))), expected, "{fields}");
+        }
+    }
+
+    #[test]
+    fn a_backup_does_not_count_as_a_replica() {
+        let calls = |command| format!("cmdstat_{command}:calls=1");
+        let (stats, sync, no_input) = (calls("info"), calls("sync"), "total_net_repl_input_bytes:0");
+        let backed_up = format!("{stats} {sync} {no_input}");
+        let mut cases = vec![
+            (backed_up.clone(), true),
+            // The backup is still running.
+            (format!("connected_slaves:1 {backed_up}"), true),
+            // The server has restarted from its snapshot.
+            (format!("sync_full:0 {stats} {no_input}"), true),
+            // Redis 6.2 does not count the bytes.
+            (format!("{stats} {sync}"), true),
+            (format!("{stats} {sync} redis_mode:cluster"), false),
+            (format!("sync_full:0 {stats}"), false),
+            (format!("sync_full:0 {no_input}"), false),
+            (format!("connected_slaves:2 {backed_up}"), false),
+            (format!("total_net_repl_input_bytes:90 {backed_up}"), false),
+            (format!("sync_full:2 {backed_up}"), false),
+            (format!("sync_partial_ok:1 {backed_up}"), false),
+        ];
+        for sign in ["psync", "replicaof", "slaveof", "cluster|failover", "config|resetstat"] {
+            cases.push((format!("{} {backed_up}", calls(sign)), false));
+        }
+        // The first of two fields with the same name counts.
+        let rest = format!("{UNPERSISTED} master_repl_offset:0 repl_backlog_active:1 sync_full:1 sync_partial_ok:0");
+        for (fields, is_volatile) in cases {
+            assert_eq!(Risks::of(&info(&format!("{fields} {rest}"))), Risks::VOLATILE.only_if(is_volatile), "{fields}");
+        }
+    }
+
+    #[test]
+    fn an_aof_counts_unless_its_first_rewrite_has_failed() {
+        let rest =
+            "aof_enabled:1 aof_base_size:0 aof_last_bgrewrite_status:err connected_slaves:0 master_repl_offset:0";
+        for (fields, is_refused, needs_check) in [
+            ("aof_rewrite_scheduled:1", true, true),
+            ("aof_rewrite_in_progress:1", true, true),
+            ("aof_rewrite_in_progress:1 aof_last_bgrewrite_status:ok", false, true),
+            ("aof_rewrite_scheduled:1 connected_slaves:1", false, true),
+            // The AOF was turned off and on again.
+            ("aof_rewrite_scheduled:1 aof_base_size:89", true, true),
+            ("aof_rewrite_in_progress:1 aof_base_size:89", false, false),
+            // The server started empty with an AOF, and is retrying an ordinary rewrite.
+            ("aof_rewrite_in_progress:1 cmdstat_info:calls=1", false, false),
+            ("aof_rewrite_in_progress:1 cmdstat_info:calls=1 cmdstat_config|set:calls=1", true, true),
+            ("aof_rewrite_in_progress:1 cmdstat_info:calls=1 cmdstat_config:calls=1", true, true),
+            ("aof_rewrite_in_progress:1 cmdstat_info:calls=1 cmdstat_config|resetstat:calls=1", true, true),
+            ("aof_rewrite_scheduled:0", false, false),
+        ] {
+            let known = KnownRisks::new(&info(&format!("{fields} {rest}")));
+            let refused = Risks::refused(false, false);
+            assert_eq!(known.among(refused), Risks::UNWRITTEN_AOF.only_if(is_refused), "{fields}");
+            assert_eq!(known.needs_check(refused), needs_check, "{fields}");
         }
     }
 

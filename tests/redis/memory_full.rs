@@ -74,44 +74,49 @@ async fn a_redis_that_cannot_save_still_replays_stored_results() {
     assert_serves_reads(&server, "MISCONF", saving_fails).await;
 }
 
+fn set_writable(server: &RedisServer, is_writable: bool) {
+    configure(server, "min-replicas-to-write", if is_writable { "0" } else { "1" });
+}
+
 /// The caller gets its value and learns that it is not recorded. The write continues in the background.
 #[tokio::test]
-async fn a_result_that_a_full_redis_cannot_store_is_returned_as_not_recorded() {
+async fn a_result_that_redis_cannot_store_is_returned_as_not_recorded() {
     let server = server();
     let engine = engine_at(&server.url(), SHORT_LEASE);
     let recorder = DebuggingRecorder::new();
     let counts = Counts::of(&recorder);
     let _guard = metrics::set_default_local_recorder(&recorder);
     let runs = Runs::default();
-    let outcome = call_around(&engine, "k", &runs, async || set_full(&server, true)).await.expect("the body's result");
+    let outcome =
+        call_around(&engine, "k", &runs, async || set_writable(&server, false)).await.expect("the body's result");
     assert!(!outcome.is_recorded() && !outcome.is_replayed());
     assert_eq!((*outcome, runs.count()), (1, 1));
     let counted = counts.take();
     assert_eq!(counted.sum(UNRECORDED, &[("operation", "scenario")]), 1, "{counted:?}");
-    assert_eq!(counted.sum(STORE_ERRORS, &[]), 1, "{counted:?}");
+    assert_eq!(counted.sum(STORE_ERRORS, &[("op", "complete")]), 1, "{counted:?}");
     assert_eq!(counted.sum(STORE_ERRORS, &[("op", "complete"), ("kind", "unavailable")]), 1, "{counted:?}");
     assert_eq!(counted.sum(CALLS, &[("outcome", "executed")]), 1, "{counted:?}");
 
-    set_full(&server, false);
+    set_writable(&server, true);
     assert_eq!(engine.shutdown(MAX_WAIT).await, 0);
     let again = call_around(&engine_at(&server.url(), SHORT_LEASE), "k", &runs, async || {}).await.expect("replayed");
     assert_eq!((again.is_replayed(), runs.count()), (true, 1));
 }
 
 #[tokio::test]
-async fn a_result_is_recorded_once_there_is_memory_again() {
+async fn a_result_is_recorded_once_the_server_accepts_writes_again() {
     let server = server();
     let engine = engine_at(&server.url(), LONG_LEASE);
     let monitor = Monitor::start(&server).expect("a monitor");
     let runs = Runs::default();
-    let completes = call_around(&engine, "k", &runs, async || set_full(&server, true));
+    let completes = call_around(&engine, "k", &runs, async || set_writable(&server, false));
     let is_freed = async {
         let tries = || {
             let commands = monitor.client_commands().expect("the monitor");
             commands.iter().filter(|command| command.name() == "EVALSHA").count()
         };
         eventually("the completion is retried", || tries() > 2).await;
-        set_full(&server, false);
+        set_writable(&server, true);
     };
     let (ended, ()) = tokio::join!(completes, is_freed);
     assert!(ended.expect("executed").is_recorded());

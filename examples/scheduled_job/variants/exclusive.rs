@@ -20,6 +20,8 @@ where
     skip_all,
     retention = "1ms",
     policy = WAITS
+        // Every run reuses this key, so a failure must not block it.
+        .on_crash(idem::OnCrash::Rerun)
         .cancel_on(idem::Loss::Expired)
         // The result expires before a durability level could confirm it.
         .result_durability(idem::Durability::Acknowledged),

@@ -77,5 +77,5 @@ fn print_row(
     out: &mut Output,
 ) -> Result<(), Error> {
     let key = key.map_or_default(|key| format!("{key:<32}  "));
-    out.line(format_args!("{status:<9} {age:>7} {ttl:>7}  {attempt:>7}  {key}{fence:<16}  {id}"))
+    out.line(format_args!("{status:<9} {age:>7} {ttl:>14}  {attempt:>7}  {key}{fence:<16}  {id}"))
 }

@@ -73,7 +73,7 @@ pub(crate) async fn run(args: &Args, backend: &Backend, out: &mut Output) -> Res
         _ => None,
     };
     let downstream = Downstream::new(backend, args.downstream.as_deref());
-    let downstream_key = downstream.key(&id).await?;
+    let downstream_key = downstream.key(&id, &reading.reply).await?;
     downstream.explain(out);
     if out.is_json {
         let reply = if is_held { InspectReply::Absent } else { reading.reply };
@@ -127,7 +127,7 @@ fn next_call(status: Status, state: &State) -> &'static str {
         }
         Status::Crashed | Status::Unknown => {
             "Runs `recover` if there is one, once any `recover_after` has passed. Otherwise fails with UnknownOutcome \
-             until the record is resolved or expires."
+             for as long as the record stays unresolved."
         }
         Status::Released => "Runs the operation, unless max_attempts has been reached.",
         Status::Completed if has_result => "Returns the stored result without running.",

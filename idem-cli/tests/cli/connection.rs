@@ -21,6 +21,50 @@ fn help_needs_no_store_and_commands_have_no_default_one() {
 }
 
 #[test]
+fn doctor_says_whether_the_store_would_refuse_a_payment() {
+    let server = RedisServer::builder().without_aof().start().unwrap();
+    let shell = Shell::new(server.url());
+    shell.prints(0, "idem doctor", "neither an AOF");
+    assert_eq!(shell.json("idem doctor")[0]["payments"]["accepted"], false);
+    shell.prints(5, "idem doctor --require payments", "the store refuses payments");
+    shell.exits(5, "idem doctor --require payments --allow-eviction");
+    shell.prints(0, "idem doctor --require payments --allow-data-loss", "accepted");
+
+    // No grade decides the verdict.
+    server.accepts(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]).unwrap();
+    shell.exits(5, "idem doctor --require full_memory --allow-data-loss");
+    shell.exits(0, "idem doctor --require payments --allow-data-loss");
+    server.accepts(&["CONFIG", "SET", "maxmemory", "100mb"]).unwrap();
+    shell.prints(5, "idem doctor --require payments --allow-data-loss", "evicts records");
+    shell.exits(0, "idem doctor --require payments --allow-data-loss --allow-eviction");
+    shell.prints(2, "idem doctor --url sqlite:idem.db --allow-eviction", "only apply to Redis");
+}
+
+#[test]
+fn a_blocked_key_is_shown_as_lasting_until_it_is_resolved() {
+    let (_server, _engine, shell) = redis();
+    shell.exits(0, "idem resolve pay::a --expect absent --unknown --prefix idem --yes");
+    shell.prints(0, "idem ls", "until resolved");
+    shell.prints(0, "idem show pay::a", "until resolved");
+    assert_eq!(shell.show("pay::a")["until_resolved"], true);
+    shell.exits(0, &format!("idem resolve {} --completed 1 --yes", shell.target("pay::a")));
+    assert_eq!(shell.show("pay::a")["until_resolved"], false);
+}
+
+#[test]
+fn the_first_key_of_an_old_blocked_record_comes_with_a_note() {
+    let (server, _engine, shell) = redis();
+    shell.exits(0, "idem resolve pay::a --expect absent --unknown --prefix idem --yes");
+    let commands = ["show pay::a", "show pay::a --json", "ls", "ls --json"];
+    let notes =
+        || commands.map(|it| shell.exits(0, &format!("idem {it} --downstream bank")).contains("followed by -1"));
+    assert_eq!(notes(), [false; 4]);
+    // The fencing token is the time of the attempt, and this is one microsecond after 1970 began.
+    server.accepts(&["SETRANGE", "idem:{pay::a}", "4", "----------0"]).unwrap();
+    assert_eq!(notes(), [true; 4]);
+}
+
+#[test]
 fn doctor_fails_unless_the_requirements_are_met() {
     let server = RedisServer::builder().without_aof().start().unwrap();
     let shell = Shell::new(server.url());

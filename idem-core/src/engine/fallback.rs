@@ -34,7 +34,7 @@ use crate::store::{AnyStore, Store};
 ///
 /// A process without the fallback never checks the new location, so deploy in three steps: add the fallback with
 /// [`overlap`](Self::overlap), remove `overlap`, and remove the fallback once the old records have expired. Processes
-/// of consecutive steps can run side by side.
+/// of consecutive steps can run side by side. A blocked key does not expire, so resolve those before the last step.
 ///
 /// You can skip the first step only if you stop the old processes first. To abandon a migration after the second step,
 /// return to the first, and stay there until the new location's records have expired. A retry restarts its record's

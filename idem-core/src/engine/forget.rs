@@ -54,7 +54,7 @@ impl<'a> Records<'a> {
 }
 
 fn request(identity: Identity, expected: Expected) -> Amend {
-    // The TTL of 1 ms is only a minimum. The record keeps its remaining TTL, which outlasts any late write.
+    // The TTL of 1 ms is only a minimum. The record keeps a TTL that outlasts any late write, without a horizon.
     Amend { resets: true, ..Amend::new(identity, expected, Amendment::Forget, clock::proposed_fence(), 1) }
 }
 

@@ -51,8 +51,9 @@ impl Engine {
     pub async fn preflight_for(&self, policy: Policy) -> Result<Preflight, NotReady> {
         let policy = policy.inherit_from(self.policy());
         policy.check_for(|level| self.store().backend().supports(level)).map_err(Cause::from)?;
-        self.check_stores(policy).await?;
+        let refusal = self.check_stores(policy).await?;
         let mut report = self.grade_policy(policy).await?;
+        report.refusal = refusal;
         for Source { rule, engine } in self.fallbacks() {
             let Some(engine) = engine else { continue };
             let old = engine.grade_fallback_store(policy).await.unwrap_or_else(|cause| {

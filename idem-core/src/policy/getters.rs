@@ -61,6 +61,12 @@ impl Policy {
         unwrap_or(self.is_at_most_once, false)
     }
 
+    /// Returns whether [`expire_unresolved`](Self::expire_unresolved) is set.
+    #[must_use]
+    pub const fn get_expire_unresolved(&self) -> bool {
+        self.expires_unresolved
+    }
+
     /// Returns whether [`run_without_key`](Self::run_without_key) is set.
     #[must_use]
     pub const fn get_run_without_key(&self) -> bool {

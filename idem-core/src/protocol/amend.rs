@@ -21,7 +21,8 @@ pub struct Amend {
     pub fence: Fence,
     /// The owner token to write with an unknown outcome. No worker holds it, so no late release can unblock the key.
     pub token: Token,
-    /// The minimum TTL of the amended record in milliseconds. A longer remaining TTL is kept.
+    /// The minimum TTL of the amended record in milliseconds. A longer remaining TTL is kept, except for
+    /// a [`HORIZON`](super::HORIZON) that this one lacks.
     pub ttl: u64,
     /// Whether to set exactly `ttl`, even if this shortens the TTL, and even if the amendment was already applied.
     pub is_ttl_exact: bool,

@@ -15,7 +15,8 @@ pub struct Resolve {
     pub fence: Fence,
     /// The resolution to apply.
     pub resolution: Resolution,
-    /// The minimum TTL of the resolved record in milliseconds. A longer remaining TTL is kept.
+    /// The minimum TTL of the resolved record in milliseconds. A longer remaining TTL is kept, except for
+    /// a [`HORIZON`](super::HORIZON) that this one lacks.
     pub ttl: u64,
     /// Whether to set exactly `ttl`, even if that is shorter or an earlier request has applied the resolution.
     pub is_ttl_exact: bool,

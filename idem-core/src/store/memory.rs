@@ -42,7 +42,8 @@ impl MemoryStore {
     /// under [`RunUnprotected`](crate::OnOutage::RunUnprotected).
     ///
     /// A cancelled call counts as crashed. In a server, use the attribute's `detach`, so that clients that disconnect
-    /// do not fill the store.
+    /// do not fill the store. An unknown outcome stays until it is resolved, so with `at_most_once`, resolve those, or
+    /// set [`expire_unresolved`](crate::Policy::expire_unresolved).
     ///
     /// ```
     /// use idem::{Engine, MemoryStore};

@@ -4,6 +4,7 @@
 mod support;
 
 mod amend;
+mod blocked;
 mod cancellation;
 mod capacity;
 mod closures;

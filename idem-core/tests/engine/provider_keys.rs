@@ -1,5 +1,6 @@
 //! The keys that a payment provider receives while the store fails or moves, and after an operator's corrections.
 
+mod blocked;
 mod faults;
 mod migrations;
 mod stable;

@@ -180,19 +180,24 @@ async fn watch_for_block<F: Future>(work: F) -> (F::Output, bool) {
 
 async fn describe(client: &mut MultiplexedConnection) -> Result<Info, RequestError> {
     let mut pipeline = Pipeline::new();
-    for command in info::commands() {
+    for command in info::commands().chain([info::statistics_command()]) {
         pipeline.add_command(command);
     }
     let classify = |error| RequestError::from_connect(&error);
-    let replies = match client.send_packed_commands(&pipeline, 0, pipeline.len()).await {
+    let replies: Vec<_> = match client.send_packed_commands(&pipeline, 0, pipeline.len()).await {
         Ok(replies) => replies.into_iter().map(|reply| reply.extract_error().map_err(classify)).collect(),
         Err(error) => vec![Err(classify(error)); pipeline.len()],
     };
-    let mut sections = Sections::read(&mut replies.into_iter())?;
+    let mut replies = replies.into_iter();
+    let mut sections = Sections::read(&mut replies)?;
     if sections.identity.is_none() {
         sections.identity = Some(describe_without_info(client).await?);
     }
-    Ok(sections.into_info())
+    let mut info = sections.into_info();
+    if let Some(Ok(statistics)) = replies.next() {
+        info.add(statistics);
+    }
+    Ok(info)
 }
 
 async fn describe_without_info(client: &mut MultiplexedConnection) -> Result<Info, RequestError> {

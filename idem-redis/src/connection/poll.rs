@@ -9,7 +9,7 @@ use super::multiplexed::Connection;
 use crate::error::RequestError;
 use crate::flushes::Presence;
 use crate::incidents;
-use crate::info::{self, Info, Sections, text};
+use crate::info::{self, Info, Sections};
 use crate::keyspace::NO_KEY;
 
 /// Runs the periodic check of a connection that is in use.
@@ -36,7 +36,7 @@ pub(super) async fn check_for_incidents(connector: &Connector, connection: &Conn
     let mut commands: Vec<_> =
         if reads_settings { info::commands().collect() } else { info::identity_commands().collect() };
     if connection.has_commandstats() {
-        commands.push(info::command("commandstats"));
+        commands.push(info::statistics_command());
         commands.extend(poll.keys().map(|key| redis::cmd("PTTL").arg(key).take()));
     }
     // Send the commands together, so that no flush comes between the counters and the witnesses.
@@ -44,15 +44,12 @@ pub(super) async fn check_for_incidents(connector: &Connector, connection: &Conn
     let info = if reads_settings {
         read_risks(connector, connection, &mut replies)
     } else {
-        info::read_identity(&mut replies)
+        info::read_identity(&mut replies).map(|info| info.map(|info| with_statistics(connection, info, &mut replies)))
     };
-    let Ok(Some(mut info)) = info else { return };
+    let Ok(Some((info, has_statistics))) = info else { return };
     connector.deployment.incidents.observe(connector.endpoint.address(), &info);
-
-    match replies.next() {
-        Some(Ok(commandstats)) => info.0.push_str(&text(commandstats)),
-        Some(Err(error)) if error.is_denied() => return connection.disable_commandstats(),
-        _ => return,
+    if !has_statistics {
+        return;
     }
     let found: Vec<_> = replies.map(|reply| presence(&reply)).collect();
     if connector.flushes.end_poll(&poll, &info, &found) {
@@ -62,24 +59,43 @@ pub(super) async fn check_for_incidents(connector: &Connector, connection: &Conn
 
 /// Updates the connection's risks. If the server does not reply, its previous reply stands.
 pub(super) async fn check_risks(connector: &Connector, connection: &Connection) {
-    let mut replies = connection.send_all(info::commands()).await.into_iter();
+    let statistics = connection.has_commandstats().then(info::statistics_command);
+    let mut replies = connection.send_all(info::commands().chain(statistics)).await.into_iter();
     let _ = read_risks(connector, connection, &mut replies);
 }
 
-/// Updates the connection's risks from the replies to [`info::commands`], and returns them if they identify the server.
+/// Updates the connection's risks from the replies to [`info::commands`], and to the statistics command if that
+/// follows. If they identify the server, returns what [`with_statistics`] does.
 fn read_risks(
     connector: &Connector,
     connection: &Connection,
     replies: &mut impl Iterator<Item = Result<Value, RequestError>>,
-) -> Result<Option<Info>, RequestError> {
+) -> Result<Option<(Info, bool)>, RequestError> {
     let sections = Sections::read(replies)?;
     let is_identified = sections.identity.is_some();
-    let info = sections.into_info();
+    let (info, has_statistics) = with_statistics(connection, sections.into_info(), replies);
     if !info.is_replica() {
         connector.warn_of_eviction(&info);
     }
     connection.risks().update(&info);
-    Ok(is_identified.then_some(info))
+    Ok(is_identified.then_some((info, has_statistics)))
+}
+
+/// Adds the reply to [`info::statistics_command`] to `info`, and returns whether there was one.
+fn with_statistics(
+    connection: &Connection,
+    mut info: Info,
+    replies: &mut impl Iterator<Item = Result<Value, RequestError>>,
+) -> (Info, bool) {
+    match replies.next() {
+        Some(Ok(statistics)) => {
+            info.add(statistics);
+            return (info, true);
+        }
+        Some(Err(error)) if error.is_denied() => connection.disable_commandstats(),
+        _ => {}
+    }
+    (info, false)
 }
 
 /// Interprets the reply to `PTTL`.

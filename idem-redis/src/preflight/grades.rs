@@ -253,7 +253,8 @@ impl Server {
             Some("1") => (Survives, "`appendonly` is enabled"),
             Some(_) => (
                 Loses,
-                "writes since the last snapshot exist only in memory; run `CONFIG SET appendonly yes` and let the \
+                "writes since the last snapshot exist only in memory; if the server's directory has an AOF from an \
+                 earlier run, restart it with `appendonly yes`; otherwise, run `CONFIG SET appendonly yes` and let the \
                  rewrite finish before you change the config file, or the next restart drops all records",
             ),
             None => (Unknown, "INFO is unavailable; verify `appendonly yes`"),

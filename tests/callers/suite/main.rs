@@ -3,6 +3,7 @@
 //! A scenario is the ordinary code of a service, and ends with [`shop::Shop::check`]. To add a store, write a function
 //! in `stores.rs` and list it below.
 
+mod blocked;
 #[cfg(feature = "all-stores")]
 mod cache;
 mod faults;
@@ -17,6 +18,9 @@ macro_rules! on_stores {
         mod $store {
             scenarios! {
                 $store:
+                blocked::a_function_stays_blocked_after_a_crash_and_an_error,
+                #[cfg(feature = "all-stores")]
+                blocked::a_route_stays_blocked_after_a_crash_and_an_error,
                 polling::a_loop_over_a_buffered_stream_makes_calls,
                 polling::a_slow_loop_over_a_buffered_stream_retries_declined_orders,
                 polling::the_other_branch_of_a_select_makes_calls,
@@ -41,7 +45,8 @@ macro_rules! on_stores {
 }
 
 macro_rules! scenarios {
-    ($store:ident: $($module:ident::$scenario:ident,)*) => {$(
+    ($store:ident: $($(#[$condition:meta])? $module:ident::$scenario:ident,)*) => {$(
+        $(#[$condition])?
         #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
         async fn $scenario() {
             // A store whose server may be missing returns an `Option`.

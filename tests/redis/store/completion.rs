@@ -82,9 +82,13 @@ async fn a_server_that_rejects_writes_still_recognizes_a_stored_result() {
             store.complete(&stored).await.unwrap();
             run(&server, &format!("CONFIG SET {setting} 1"));
             assert_eq!(store.complete(&stored).await.unwrap(), CompleteReply::Already);
-            assert!(matches!(store.complete(&pending).await, Err(StoreError::Unavailable(_))));
-            run(&server, &format!("CONFIG SET {setting} 0"));
+            // A full server stores the result of a call that it has admitted.
+            if *setting != "maxmemory" {
+                assert!(matches!(store.complete(&pending).await, Err(StoreError::Unavailable(_))));
+                run(&server, &format!("CONFIG SET {setting} 0"));
+            }
             assert_eq!(store.complete(&pending).await.unwrap(), CompleteReply::Completed);
+            run(&server, &format!("CONFIG SET {setting} 0"));
         }
     }
 }

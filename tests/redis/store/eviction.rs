@@ -24,7 +24,7 @@ const EVICTION: [&str; 2] = ["maxmemory-policy noeviction", "allow_eviction"];
 const PERMISSION: [&str; 2] = ["+info", "allow_eviction"];
 
 /// How many sections of `INFO` the store reads to check a server.
-const SECTIONS: usize = 5;
+const SECTIONS: usize = 6;
 
 fn evict(server: &RedisServer) {
     run(server, "CONFIG SET maxmemory-policy volatile-lru");

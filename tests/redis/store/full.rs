@@ -1,6 +1,9 @@
-//! Which releases and resolutions still succeed on a server that has reached `maxmemory`.
+//! Which outcomes, releases and resolutions still succeed on a server that has reached `maxmemory`.
 
-use idem_core::Store;
+use std::assert_matches;
+use std::time::Duration;
+
+use futures_util::future::join_all;
 use idem_core::conformance::Intent;
 use idem_core::protocol::{
     self, Claim, ClaimReply, GivenUp, Grant, InspectReply, OnCrash, Release, ReleaseReply, Resolution, ResolveReply,
@@ -8,10 +11,12 @@ use idem_core::protocol::{
 };
 use idem_core::record::{Origin, Record};
 use idem_core::store::StoreError;
-use idem_redis::RedisStore;
-use test_support::RedisServer;
+use idem_core::{Engine, ErrorKind, Errors, Store};
+use idem_redis::{RedisStore, RedisStoreBuilder};
+use test_support::{Cluster, RedisServer};
+use tokio::sync::Barrier;
 
-use crate::servers::patient_store;
+use crate::servers::{patient, patient_store, run};
 
 struct Fixture {
     server: RedisServer,
@@ -120,6 +125,74 @@ async fn a_release_leaves_the_same_record_as_on_a_server_with_free_memory() {
     }
 }
 
+/// Fills `servers` while forty calls run. Checks that each outcome is recorded, and that no new key starts.
+async fn assert_stores_running_calls(servers: &[&RedisServer]) {
+    type Failure = Box<dyn std::error::Error + Send + Sync>;
+    let open = || {
+        patient(
+            RedisStoreBuilder::from_url(&servers[0].url()).expect("a URL").allow_data_loss().build().expect("a store"),
+        )
+    };
+    let call = |engine: &Engine, order: u32| engine.operation("export").key(&order).at_most_once();
+    let errors = || Errors::new().keep(|error: &Refused| error.0 == "kept");
+    let outcome = |order: u32| match order {
+        0 => Err(Refused("kept".into())),
+        1 => Err(Refused("unknown".into())),
+        _ => Ok(order.to_string().repeat(50_000)),
+    };
+    let (engine, barrier) = (open(), Barrier::new(41));
+    let calls = join_all((0..40).map(|order| {
+        let barrier = &barrier;
+        call(&engine, order).errors(errors()).run(async move |_| {
+            barrier.wait().await;
+            barrier.wait().await;
+            outcome(order)
+        })
+    }));
+    let fill = async {
+        barrier.wait().await;
+        for server in servers {
+            run(server, "CONFIG SET maxmemory 1");
+        }
+        barrier.wait().await;
+    };
+    tokio::join!(calls, fill);
+    assert_eq!(engine.shutdown(Duration::ZERO).await, 0);
+
+    let engine = open();
+    for order in (0..40).filter(|order| *order != 1) {
+        let replay = call(&engine, order).errors(errors()).run(async |_| Ok(String::new())).await;
+        assert!(replay == outcome(order), "order {order}");
+    }
+    let kind = async |order| {
+        let error = call(&engine, order).run(async |_| Ok::<_, Failure>(())).await.expect_err("no body runs");
+        idem::Error::extract(&*error).expect("idem's error").kind()
+    };
+    assert_eq!(kind(1).await, ErrorKind::UnknownOutcome);
+    assert_matches!(kind(40).await, ErrorKind::Store(_));
+}
+
+#[derive(Debug, PartialEq, thiserror::Error, serde::Serialize, serde::Deserialize)]
+#[error("{0}")]
+struct Refused(String);
+
+impl From<idem::Error> for Refused {
+    fn from(error: idem::Error) -> Self {
+        Self(error.to_string())
+    }
+}
+
+#[tokio::test]
+async fn a_full_server_stores_the_outcomes_of_running_calls() {
+    assert_stores_running_calls(&[&Fixture::start().server]).await;
+}
+
+#[tokio::test]
+async fn a_full_cluster_stores_the_outcomes_of_running_calls() {
+    let cluster = Cluster::start(3, 0).expect("a cluster");
+    assert_stores_running_calls(&cluster.masters.iter().collect::<Vec<_>>()).await;
+}
+
 #[tokio::test]
 async fn a_withdrawal_preserves_earlier_attempts() {
     let full = Fixture::start();
@@ -162,7 +235,7 @@ async fn an_operator_can_forget_a_result_but_cannot_resolve_a_crash() {
 #[tokio::test]
 async fn a_full_server_can_forget_a_key() {
     let full = Fixture::start();
-    let engine = idem::Engine::new(RedisStore::from_url(&full.server.url()).expect("a URL"));
+    let engine = Engine::new(RedisStore::from_url(&full.server.url()).expect("a URL"));
     let call = || engine.operation("pay").key("a");
     assert_eq!(call().run(async |_| Ok::<_, idem::Error>(1)).await, Ok(1));
     full.set_full(true);

@@ -80,6 +80,14 @@ fn upgrade_and_roll_back(url: &str, skip: Skip<'_>) {
             lost.settle(last, &["paid"]);
         }
 
+        // The previous release finds a block that has outlasted the retention, and can resolve it.
+        if first == New {
+            let forgotten = begin(New, Fault::Crash);
+            skip(forgotten.number, 100 * 86_400);
+            forgotten.complete_pending_request();
+            assert_eq!(forgotten.send(last, &Request::Job { age: Duration::ZERO }), "settled 1");
+        }
+
         let failed = begin(first, Fault::ServerError);
         failed.settle(last, &["failed", "paid"]);
     }

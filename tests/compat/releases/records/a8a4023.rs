@@ -2,18 +2,22 @@
 
 use compat::settling;
 use idem::call::Key;
-use idem::store::protocol::Expected;
+use idem::store::protocol::{Expected, HORIZON};
 use idem::{Identity, Policy, SqliteStore};
 
 use super::*;
 
-/// Also checks that the current code writes both fields as the release does, which must be able to read them.
+/// Also checks that the current code writes both fields as the release does, which must be able to read them. Only
+/// the horizon is new.
 async fn check_settling(server: &impl Server, engine: &Engine, file: &str) {
     let fixtures = read(file);
     for Fixture { case, records, expected } in &fixtures {
         assert_eq!(&settling::probe(server, engine, records).await, expected, "{file}: {case}");
     }
-    let released = |case: &str| floor_and_minutes(&fixtures.iter().find(|it| it.case == case).expect(case).records);
+    let released = |case: &str| {
+        let (floor, minutes) = floor_and_minutes(&fixtures.iter().find(|it| it.case == case).expect(case).records);
+        (floor, minutes + HORIZON.cast_signed() / 60_000)
+    };
 
     server.load(&[]).await;
     let call = states::call(engine, "", Policy::new().lease(Duration::from_hours(1)), 5, true);

@@ -9,6 +9,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use idem::Engine;
 use idem::metrics::{COUNTED_SINCE_SECONDS, OLDEST_UNRESOLVED_SECONDS};
+use idem::store::protocol::HORIZON;
 use metrics_exporter_prometheus::PrometheusBuilder;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep_until};
@@ -130,7 +131,8 @@ fn reported_age(text: &str) -> f64 {
 async fn oldest_refund(engine: &Engine) -> Duration {
     let unresolved = engine.unresolved("payments.refund", Duration::ZERO).await.expect("a listing");
     let ttl = unresolved.iter().filter_map(|(_, record)| record.expires_in).min();
-    ttl.map_or(Duration::ZERO, |ttl| (30 * 24 * 60 * MINUTE).saturating_sub(ttl))
+    let whole_ttl = 30 * 24 * 60 * MINUTE + Duration::from_millis(HORIZON);
+    ttl.map_or(Duration::ZERO, |ttl| whole_ttl.saturating_sub(ttl))
 }
 
 /// Appends a minute's samples. Two gauges follow the wall clock, so this converts them to the paused one.

@@ -1,5 +1,9 @@
 //! A call that must not repeat does not start a new key on a server that has neither an AOF nor a replica.
 
+use std::fs;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
+use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::time::Duration;
 
@@ -79,6 +83,79 @@ async fn a_restart_from_a_snapshot_with_an_expired_key_does_not_count_as_replica
     assert_refused_with(PERSISTENCE, pay(&patient(store(&server)), "k").await);
 }
 
+/// Sends `SYNC` as `redis-cli --rdb` does, and waits until the snapshot begins. The backup ends with the connection.
+fn begin_backup(server: &RedisServer) -> TcpStream {
+    let mut backup = TcpStream::connect(("127.0.0.1", server.port())).unwrap();
+    backup.write_all(b"SYNC\r\n").unwrap();
+    BufReader::new(&backup).skip_until(b'$').unwrap();
+    backup
+}
+
+#[tokio::test]
+async fn a_backup_does_not_lift_the_refusal() {
+    let server = volatile_server();
+    let engine = patient(store(&server));
+    let assert_both_refuse = async || {
+        assert_refused_with(PERSISTENCE, pay(&engine, "k").await);
+        assert_refused_with(PERSISTENCE, pay(&patient(store(&server)), "k").await);
+    };
+    let backup = begin_backup(&server);
+    assert_both_refuse().await;
+    assert_eq!(call(&engine, "a write").await, Ok(true));
+    drop(backup);
+    expect_within(MAX_WAIT, || server.info("replication").contains("connected_slaves:0"));
+    assert_both_refuse().await;
+
+    // The snapshot now has a replication offset.
+    expect_within(MAX_WAIT, || server.accepts(&["SAVE"]).is_ok());
+    server.kill().unwrap();
+    server.restart().unwrap();
+    assert_refused_with(PERSISTENCE, pay(&patient(store(&server)), "k").await);
+}
+
+#[tokio::test]
+async fn a_backup_does_not_stop_the_payments_of_a_pair_that_has_split() {
+    let primary = volatile_server();
+    let replica = replica_of(&primary);
+    run(&replica, "REPLICAOF NO ONE");
+    for server in [&primary, &replica] {
+        drop(begin_backup(server));
+        expect_within(MAX_WAIT, || server.info("replication").contains("connected_slaves:0"));
+        assert_eq!(pay(&patient(store(server)), "k").await, Ok(true));
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn an_aof_whose_first_rewrite_fails_does_not_lift_the_refusal() {
+    let server = volatile_server();
+    let engine = patient(store(&server));
+    assert_eq!(call(&engine, "a write").await, Ok(true));
+    // The rewrite takes long enough for a call to see it in progress, and then for the test to end it.
+    run(&server, "CONFIG SET rdb-key-save-delay 60000000");
+    run(&server, PERSISTENCE[0]);
+    assert_eq!(pay(&engine, "during the rewrite").await, Ok(true));
+    let children = fs::read_to_string(format!("/proc/{0}/task/{0}/children", server.pid().unwrap())).unwrap();
+    assert!(Command::new("kill").args(["-KILL", children.trim()]).status().unwrap().success());
+    expect_within(MAX_WAIT, || server.info("persistence").contains("aof_last_bgrewrite_status:err"));
+    assert_refused_with(["failed to create its AOF", "BGREWRITEAOF"], pay(&engine, "k").await);
+    assert!(ready_for_payments(store(&server)).await.unwrap_err().contains("failed to create its AOF"));
+}
+
+#[tokio::test]
+async fn a_refusal_says_to_load_an_earlier_aof_before_it_says_to_overwrite_it() {
+    let server = volatile_server();
+    let refusal = pay(&patient(store(&server)), "k").await;
+    assert_refused_with(["restart it with appendonly yes", PERSISTENCE[0]], refusal);
+}
+
+#[tokio::test]
+async fn a_refusal_without_info_says_that_its_option_vouches_for_persistence_too() {
+    let server = volatile_server();
+    run(&server, "ACL SETUSER default -info");
+    assert_refused_with(["has an AOF or a replica", "allow_eviction"], pay(&patient(store(&server)), "k").await);
+}
+
 #[tokio::test]
 async fn the_next_call_notices_an_aof_or_a_replica() {
     for adds_replica in [false, true] {
@@ -90,6 +167,9 @@ async fn the_next_call_notices_an_aof_or_a_replica() {
             run(&server, PERSISTENCE[0]);
         }
         assert_eq!(pay(&engine, "k").await, Ok(true));
+        // Calls keep checking until the AOF exists, because its rewrite can still fail.
+        expect_within(MAX_WAIT, || server.info("persistence").contains("aof_rewrite_in_progress:0"));
+        assert_eq!(pay(&engine, "after the rewrite").await, Ok(true));
         assert_reads_no_settings(&engine, &server).await;
     }
 }
