@@ -143,7 +143,7 @@ fn build(name: &str, source: &str) -> Result<PathBuf, Error> {
         bin = [{{ name = "{name}", path = {program:?} }}]
         workspace = {{}}
         [dependencies]
-        axum = {{ version = "0.8", default-features = false }}
+        axum = {{ version = "0.8", default-features = false, features = ["json"] }}
         idem-rs = {{ {source}, features = ["axum"] }}
         # Older commits emit nothing to a later exporter, which would make them look cheaper.
         metrics-exporter-prometheus = {{ version = "0.18", default-features = false }}
@@ -151,6 +151,7 @@ fn build(name: &str, source: &str) -> Result<PathBuf, Error> {
         redis = {{ version = "*", default-features = false, features = ["tokio-comp", "script"] }}
         # Without this feature, reading the clock crashes under Debian's valgrind.
         rustix = {{ version = "1", features = ["use-libc-auxv"] }}
+        serde = {{ version = "1", features = ["derive"] }}
         serde_json = "1"
         tokio = {{ version = "1", features = ["full"] }}
         tower = {{ version = "0.5", default-features = false, features = ["util"] }}"#

@@ -32,13 +32,14 @@ pub(crate) fn measure(runtime: &Runtime, server: &RedisServer, plan: Plan) -> Re
         contenders.push(("hand-written, IFEQ", Contender::Local(Side::Baseline(baseline.with_ifeq()))));
     }
     contenders.extend(Peer::start(&url, "function")?.map(|peer| (peer::NAME, Contender::Peer(peer))));
-    compare(runtime, server, plan, contenders).map(Alternatives)
+    compare(runtime, server, plan, CALLERS, contenders).map(Alternatives)
 }
 
 impl fmt::Display for Alternatives {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ratio = "idem's ratio";
-        writeln!(out, "| {CALLERS} callers | First calls/s | {ratio} | Server CPU | {ratio} | Replays/s | {ratio} |")?;
+        let callers = CALLERS.count;
+        writeln!(out, "| {callers} callers | First calls/s | {ratio} | Server CPU | {ratio} | Replays/s | {ratio} |")?;
         writeln!(out, "|---|--:|--:|--:|--:|--:|--:|")?;
         let idem = &self.0[0];
         for Row { name, per_second, server_us, replays_per_second } in &self.0 {

@@ -11,13 +11,20 @@ use crate::outcome::expect_result;
 use crate::peer::Peer;
 use crate::plan::Plan;
 use crate::side::Side;
+use crate::sized::Case;
 use crate::stats::median;
 use crate::throughput::server_time;
+use crate::with_idem::Idem;
 use crate::{effect, route};
 
-pub(crate) const CALLERS: usize = 64;
-/// How many keys each caller replays.
-const REPLAYED: usize = 4;
+pub(crate) const CALLERS: Callers = Callers { count: 64, replayed: 4 };
+
+#[derive(Clone, Copy)]
+pub(crate) struct Callers {
+    pub(crate) count: usize,
+    /// How many keys each caller replays.
+    pub(crate) replayed: usize,
+}
 
 /// Medians over the rounds.
 #[derive(Serialize)]
@@ -31,20 +38,22 @@ pub(crate) struct Row {
 pub(crate) enum Contender {
     Local(Side),
     Route(Router),
+    Sized(Case),
     Peer(Peer),
 }
 
 impl Contender {
     /// Runs one round in which each caller cycles through `keys` keys.
-    fn round(&mut self, runtime: &Runtime, plan: Plan, keys: usize) -> Result<Round, Failure> {
+    fn round(&mut self, runtime: &Runtime, plan: Plan, callers: usize, keys: usize) -> Result<Round, Failure> {
         let side = match self {
             Self::Local(side) => side.clone(),
             Self::Route(router) => {
-                return runtime.block_on(route::round(router.clone(), CALLERS, Stop::After(plan.round), keys));
+                return runtime.block_on(route::round(router.clone(), callers, Stop::After(plan.round), keys));
             }
-            Self::Peer(peer) => return peer.round(CALLERS, plan.round, keys),
+            Self::Sized(case) => return runtime.block_on(case.round(Idem, callers, Stop::After(plan.round), keys)),
+            Self::Peer(peer) => return peer.round(callers, plan.round, keys),
         };
-        runtime.block_on(drive(CALLERS, Stop::After(plan.round), move |caller, number| {
+        runtime.block_on(drive(callers, Stop::After(plan.round), move |caller, number| {
             let side = side.clone();
             let order = effect::key(0, caller, number % keys);
             async move { expect_result(&order, &side.call(&order).await?) }
@@ -57,6 +66,7 @@ pub(crate) fn compare(
     runtime: &Runtime,
     server: &RedisServer,
     plan: Plan,
+    callers: Callers,
     mut contenders: Vec<(&'static str, Contender)>,
 ) -> Result<Vec<Row>, Failure> {
     let mut samples = vec![[const { Vec::new() }; 3]; contenders.len()];
@@ -65,14 +75,14 @@ pub(crate) fn compare(
             let at = (number + turn) % contenders.len();
             server.command(&["FLUSHALL"])?;
             let before = server_time(server)?;
-            let round = contenders[at].1.round(runtime, plan, usize::MAX)?;
+            let round = contenders[at].1.round(runtime, plan, callers.count, usize::MAX)?;
             let cpu = server_time(server)? - before;
             let calls = u32::try_from(round.took.len())?;
             let stored = server.command(&["DBSIZE"])?.int();
             if stored < Some(calls.into()) {
                 return Err(format!("{} did not store every result", contenders[at].0).into());
             }
-            let replays = contenders[at].1.round(runtime, plan, REPLAYED)?;
+            let replays = contenders[at].1.round(runtime, plan, callers.count, callers.replayed)?;
             // A stalled round may not have stored all keys, and then its replays include first calls.
             let are_replays = server.command(&["DBSIZE"])?.int() == stored;
             // The first round is a warm-up.

@@ -16,7 +16,7 @@ static RESULT_BYTES: AtomicUsize = AtomicUsize::new(KEY_BYTES);
 
 /// Returns a receipt whose length was set by [`set_result_bytes`].
 pub(crate) async fn effect(order: &str) -> String {
-    RUNS.fetch_add(1, Ordering::Relaxed);
+    count_run();
     if order.starts_with(HELD) {
         END.notified().await;
     }
@@ -24,6 +24,10 @@ pub(crate) async fn effect(order: &str) -> String {
     receipt.push_str(order);
     receipt.extend(std::iter::repeat_n('.', result_bytes() - order.len()));
     receipt
+}
+
+pub(crate) fn count_run() {
+    RUNS.fetch_add(1, Ordering::Relaxed);
 }
 
 fn result_bytes() -> usize {

@@ -23,13 +23,13 @@ pub(crate) fn measure(runtime: &Runtime, server: &RedisServer, plan: Plan) -> Re
     let layer = IdempotencyLayer::shared(&engine).name("bench.charge");
     let mut contenders = vec![("idem", Contender::Route(route::router(|route| route.layer(layer))))];
     contenders.extend(Peer::start(&server.url(), "http")?.map(|peer| (peer::NAME, Contender::Peer(peer))));
-    compare(runtime, server, plan, contenders).map(Layers)
+    compare(runtime, server, plan, CALLERS, contenders).map(Layers)
 }
 
 impl fmt::Display for Layers {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ratio = "idem's ratio";
-        write!(out, "| {CALLERS} callers | First requests/s | {ratio} ")?;
+        write!(out, "| {} callers | First requests/s | {ratio} ", CALLERS.count)?;
         writeln!(out, "| Server CPU | {ratio} | Replays/s | {ratio} |")?;
         writeln!(out, "|---|--:|--:|--:|--:|--:|--:|")?;
         let named = &self.0[0];

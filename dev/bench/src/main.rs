@@ -32,7 +32,10 @@ mod queues;
 mod report;
 mod resident;
 mod route;
+mod shapes;
 mod side;
+mod sized;
+mod sizes;
 mod sqlite;
 mod stats;
 mod throughput;
@@ -85,6 +88,8 @@ enum Section {
     Alternatives,
     /// The HTTP layer, compared with that of the `idempotent` crate
     Http,
+    /// Functions and the layer on larger inputs and results of several shapes, compared with the `idempotent` crate
+    Sizes,
     /// Redis memory and throughput with compressed results
     Compression,
     /// The Redis Streams consumer, compared with a hand-written loop
@@ -138,6 +143,7 @@ fn run(args: &Args) -> Result<(), Failure> {
             Section::Overhead => render(&overhead::measure(&runtime, &server, plan, args.quick)?),
             Section::Alternatives => render(&alternatives::measure(&runtime, &server, plan)?),
             Section::Http => render(&http::measure(&runtime, &server, plan)?),
+            Section::Sizes => render(&sizes::measure(&runtime, &server, plan)?),
             Section::Durability => render(&durability::measure(&runtime, plan)?),
             Section::Compression => render(&compression::measure(&runtime, plan)?),
             Section::Postgres => render(&postgres::measure(&runtime, plan)?),

@@ -12,7 +12,8 @@ pub(crate) const NAME: &str = "idempotent 2.0";
 pub(crate) struct Peer(Child);
 
 impl Peer {
-    /// Starts the program that `IDEM_BENCH_PEER` names, if the variable is set. `api` is `function` or `http`.
+    /// Starts the program that `IDEM_BENCH_PEER` names, if the variable is set. `api` is `function`, `http`, or a
+    /// case of the section `sizes` as JSON.
     pub(crate) fn start(url: &str, api: &str) -> Result<Option<Self>, Failure> {
         let Some(program) = std::env::var_os("IDEM_BENCH_PEER") else {
             eprintln!("  SKIPPED the `idempotent` crate: `cargo xtask bench` builds it");

@@ -1,10 +1,33 @@
 //! The contender that uses idem as an application would, through the attribute and the installed engine.
 
-use idem::{ErrorKind, idempotent};
+use axum::routing::MethodRouter;
+use idem::http::IdempotencyLayer;
+use idem::{Engine, ErrorKind, idempotent};
 
 use crate::effect::effect;
 use crate::failure::Failure;
 use crate::outcome::Outcome;
+use crate::shapes::Shape;
+use crate::sized::{Library, echo};
+
+/// idem with the installed engine.
+#[derive(Clone)]
+pub(crate) struct Idem;
+
+impl Library for Idem {
+    async fn call<T: Shape>(&self, key: &str, input: &T) -> Result<T, Failure> {
+        Ok(repeat(key, input).await?)
+    }
+
+    fn protect(&self, route: MethodRouter) -> MethodRouter {
+        route.layer(IdempotencyLayer::shared(&Engine::current()).name("bench.charge"))
+    }
+}
+
+#[idempotent(name = "bench.charge", key = key)]
+async fn repeat<T: Shape>(key: &str, input: &T) -> Result<T, idem::Error> {
+    Ok(echo(input))
+}
 
 #[idempotent(name = "bench.charge", key = order)]
 pub(crate) async fn charge(order: &str, cents: u64) -> Result<String, idem::Error> {

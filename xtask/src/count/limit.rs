@@ -2,15 +2,20 @@
 
 use std::thread;
 
-use super::{Args, CALLS, Cost, Counter, LOADS, build_all};
+use super::{Args, CALLS, Cost, Counter, LOADS, Load, build_all};
 use crate::cargo::Outcome;
 use crate::error::Error;
 use crate::release::BASELINE;
 
 /// The largest rise that passes, in percent. Counts vary by about 2% between runs.
 const MAX_RISE: u64 = 5;
-/// What is compared, with its name in the `counted` program.
-const SIDES: [(&str, &str); 2] = [("Function", "idem"), ("Named HTTP layer", "named")];
+/// What is compared, with its name in the `counted` program and its loads. A first call includes the work of a replay.
+const SIDES: [(&str, &str, &[Load]); 4] = [
+    ("Function", "idem", &LOADS),
+    ("Named HTTP layer", "named", &LOADS),
+    ("Function, 2 kB", "large", &[("first", 64)]),
+    ("HTTP layer, 2 kB", "large-http", &[("first", 64)]),
+];
 
 /// Prints the counts of the previous release and of the working tree, and fails if one has risen too much.
 pub(crate) fn check() -> Result<Outcome, Error> {
@@ -22,8 +27,8 @@ pub(crate) fn check() -> Result<Outcome, Error> {
     println!("| Instructions / allocations | Call | Callers | {BASELINE} | Working tree |");
     println!("|---|---|--:|--:|--:|");
     let mut rises = Vec::new();
-    for (name, side) in SIDES {
-        for load @ (case, callers) in LOADS {
+    for (name, side, loads) in SIDES {
+        for &load @ (case, callers) in loads {
             let (before, now) = thread::scope(|scope| {
                 let before = scope.spawn(|| first_counter.cost(previous, side, load));
                 let now = second_counter.cost(current, side, load);

@@ -11,10 +11,15 @@ mod failure;
 mod load;
 #[path = "../../src/route.rs"]
 mod route;
+#[path = "../../src/shapes.rs"]
+mod shapes;
+#[path = "../../src/sized.rs"]
+mod sized;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::routing::MethodRouter;
 use idempotent::middleware::IdempotencyLayer;
 use idempotent::valkey::ValkeyStore;
 use idempotent::{ExecutionOutcome, IdempotencyKey, IdempotencyStore};
@@ -23,13 +28,15 @@ use redis::io::tcp::TcpSettings;
 
 use failure::Failure;
 use load::Stop;
+use shapes::Shape;
+use sized::{Case, Library};
 
-const USAGE: &str = "usage: bench-peer URL function|http, or bench-peer URL http first|replay CALLERS CALLS";
+const USAGE: &str = "usage: bench-peer URL function|http|CASE, or bench-peer URL http first|replay CALLERS CALLS";
 
 fn main() -> Result<(), Failure> {
     let args: Vec<String> = std::env::args().skip(1).collect();
     match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        [url, api @ ("function" | "http")] => serve_rounds(url, api == "http"),
+        [url, api] => serve_rounds(url, api),
         [url, "http", case, callers, calls] => count(url, case == "first", callers.parse()?, calls.parse()?),
         _ => Err(USAGE.into()),
     }
@@ -40,19 +47,21 @@ async fn connect(url: &str) -> Result<ValkeyStore, Failure> {
     Ok(ValkeyStore::with_client(redis::Client::open(address)?).try_build().await?)
 }
 
-fn serve_rounds(url: &str, is_http: bool) -> Result<(), Failure> {
+fn serve_rounds(url: &str, api: &str) -> Result<(), Failure> {
     let runtime = tokio::runtime::Runtime::new()?;
     let store = runtime.block_on(connect(url))?;
     let router = route::router(|route| route.layer(IdempotencyLayer::new(store.clone())));
     let store = Arc::new(store);
     for line in std::io::stdin().lines() {
         let (callers, length, keys): (usize, Duration, usize) = serde_json::from_str(&line?)?;
-        let round = if is_http {
-            runtime.block_on(route::round(router.clone(), callers, Stop::After(length), keys))?
-        } else {
-            let store = Arc::clone(&store);
-            let call = move |caller, number| charge(Arc::clone(&store), effect::key(0, caller, number % keys));
-            runtime.block_on(load::drive(callers, Stop::After(length), call))?
+        let (store, stop) = (Arc::clone(&store), Stop::After(length));
+        let round = match api {
+            "http" => runtime.block_on(route::round(router.clone(), callers, stop, keys))?,
+            "function" => {
+                let call = move |caller, number| charge(Arc::clone(&store), effect::key(0, caller, number % keys));
+                runtime.block_on(load::drive(callers, stop, call))?
+            }
+            case => runtime.block_on(serde_json::from_str::<Case>(case)?.round(store, callers, stop, keys))?,
         };
         println!("{}", serde_json::to_string(&(round.per_second, round.took))?);
     }
@@ -77,5 +86,21 @@ async fn charge(store: Arc<ValkeyStore>, order: String) -> Result<(), Failure> {
             Ok(())
         }
         _ => Err("a call did not return its result".into()),
+    }
+}
+
+impl Library for Arc<ValkeyStore> {
+    async fn call<T: Shape>(&self, key: &str, input: &T) -> Result<T, Failure> {
+        let key = IdempotencyKey::new(key)?;
+        // The crate compares bytes, so its caller has to serialize a typed input.
+        let claim = self.claim(&key, Duration::from_secs(30)).fingerprint("bench.charge", &serde_json::to_vec(input)?);
+        match claim.json().execute_or_replay(Duration::from_hours(24), |_| async { Ok(sized::echo(input)) }).await? {
+            ExecutionOutcome::Executed(result) | ExecutionOutcome::Replayed(result) => Ok(result),
+            _ => Err("a call did not return its result".into()),
+        }
+    }
+
+    fn protect(&self, route: MethodRouter) -> MethodRouter {
+        route.layer(IdempotencyLayer::new(ValkeyStore::clone(self)))
     }
 }

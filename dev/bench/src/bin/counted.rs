@@ -18,9 +18,13 @@ mod load;
 mod outcome;
 #[path = "../route.rs"]
 mod route;
+#[path = "../shapes.rs"]
+mod shapes;
 #[expect(dead_code, reason = "shared with the main benchmark")]
 #[path = "../side.rs"]
 mod side;
+#[path = "../sized.rs"]
+mod sized;
 #[path = "../with_idem.rs"]
 mod with_idem;
 
@@ -35,8 +39,13 @@ use failure::Failure;
 use load::{Round, Stop, drive};
 use outcome::Outcome;
 use side::Side;
+use sized::{Case, Kind};
+use with_idem::Idem;
 
-const USAGE: &str = "usage: counted URL idem|hand-written|named first|replay CALLERS CALLS";
+/// The size of an ordinary order.
+const LARGE: usize = 2_000;
+
+const USAGE: &str = "usage: counted URL idem|hand-written|named|large|large-http first|replay CALLERS CALLS";
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Failure> {
@@ -59,6 +68,10 @@ async fn main() -> Result<(), Failure> {
         "idem" => call(Side::Idem, callers, stop, keys).await,
         "hand-written" => call(Side::Baseline(Baseline::connect(url, true).await?), callers, stop, keys).await,
         "named" => requests(IdempotencyLayer::shared(&engine).name("bench.charge")).await,
+        "large" | "large-http" => {
+            let case = Case { kind: Kind::Structs, bytes: LARGE, is_http: side == "large-http" };
+            case.round(Idem, callers, stop, keys).await
+        }
         _ => Err(USAGE.into()),
     }?;
     recorder.run_upkeep();
