@@ -73,19 +73,45 @@ impl Buffer {
         self.pace.saturating_mul(self.records.len().try_into().unwrap_or(u32::MAX))
     }
 
-    /// Returns whether the poller may read another record, which can belong to any partition that is not paused.
-    pub(super) fn have_room<'a>(buffers: impl Iterator<Item = &'a Self>) -> bool {
-        buffers.filter(|buffer| !buffer.is_paused).map(Self::excess).sum::<usize>() < RESERVE_BYTES
-    }
-
-    /// Returns whether the paused partitions hold so much memory that no partition may use the reserve.
-    pub(super) fn are_crowded<'a>(buffers: impl Iterator<Item = &'a Self>) -> bool {
-        buffers.filter(|buffer| buffer.is_paused).map(Self::excess).sum::<usize>() >= MAX_PAUSED_BYTES
-    }
-
     /// Returns the number of bytes beyond the partition's own share.
     fn excess(&self) -> usize {
         self.bytes.saturating_sub(OWN_BYTES)
+    }
+}
+
+/// The bytes that all buffers hold beyond their own shares. They are counted as they change, because adding them up for
+/// each record would take longer with each partition.
+#[derive(Default)]
+pub(super) struct Reserve {
+    fetching: usize,
+    paused: usize,
+}
+
+impl Reserve {
+    /// Applies `change` to `buffer`, and counts what it holds afterwards.
+    pub(super) fn update<T>(&mut self, buffer: &mut Buffer, change: impl FnOnce(&mut Buffer) -> T) -> T {
+        self.remove(buffer);
+        let result = change(buffer);
+        *self.total_for(buffer) += buffer.excess();
+        result
+    }
+
+    pub(super) fn remove(&mut self, buffer: &Buffer) {
+        *self.total_for(buffer) -= buffer.excess();
+    }
+
+    fn total_for(&mut self, buffer: &Buffer) -> &mut usize {
+        if buffer.is_paused { &mut self.paused } else { &mut self.fetching }
+    }
+
+    /// Returns whether the poller may read another record, which can belong to any partition that is not paused.
+    pub(super) fn has_room(&self) -> bool {
+        self.fetching < RESERVE_BYTES
+    }
+
+    /// Returns whether the paused partitions hold so much memory that no partition may use the reserve.
+    pub(super) fn is_crowded(&self) -> bool {
+        self.paused >= MAX_PAUSED_BYTES
     }
 }
 
@@ -96,11 +122,19 @@ mod tests {
     use super::*;
     use crate::message::Message;
 
+    fn reserve(buffers: [&Buffer; 2]) -> Reserve {
+        let mut reserve = Reserve::default();
+        for buffer in buffers {
+            *reserve.total_for(buffer) += buffer.excess();
+        }
+        reserve
+    }
+
     /// Pushes records of 1 MiB until there is no room, and returns their number.
     fn fill(buffer: &mut Buffer, other: &Buffer) -> usize {
         let record = Record::from_message(&Message::new(vec![0; 1 << 20]));
         let before = buffer.records.len();
-        while Buffer::have_room([&*buffer, other].into_iter()) {
+        while reserve([buffer, other]).has_room() {
             buffer.push(0, record.clone());
             assert_eq!(buffer.regulate(false), None);
         }
@@ -126,7 +160,7 @@ mod tests {
         advance(STUCK_AFTER).await;
         assert_eq!(stuck.regulate(false), Some(true));
         assert_eq!(fill(&mut other, &stuck), 66);
-        assert!(!Buffer::are_crowded([&stuck, &other].into_iter()));
+        assert!(!reserve([&stuck, &other]).is_crowded());
     }
 
     #[tokio::test(start_paused = true)]

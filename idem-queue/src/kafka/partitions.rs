@@ -1,6 +1,6 @@
 //! Buffers the assigned partitions and hands out one record of each at a time.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::blockage::Blockage;
-use super::buffer::Buffer;
+use super::buffer::{Buffer, Reserve};
 use super::record::Record;
 use crate::history::History;
 use crate::source::Delivery;
@@ -20,7 +20,7 @@ use crate::source::Delivery;
 /// its crashes are counted in the metadata of committed offsets, as the `checkpoint` module describes.
 const WATCH_PERIOD: Duration = Duration::from_mins(1);
 
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct PartitionId {
     pub(super) topic: Arc<str>,
     pub(super) index: i32,
@@ -79,6 +79,11 @@ impl Shared {
 #[derive(Default)]
 pub(super) struct Partitions {
     assigned: HashMap<PartitionId, Partition>,
+    reserve: Reserve,
+    /// The partitions that can deliver a record, by the sequence number of their latest delivery.
+    ready: BTreeSet<(u64, PartitionId)>,
+    /// The partitions that wait to retry a record, by when they may.
+    delayed: BTreeSet<(Instant, PartitionId)>,
     last_sequence: u64,
     /// When the first assignment arrived or, with `group.protocol=consumer`, the cluster first replied.
     pub(super) joined_at: Option<Instant>,
@@ -116,16 +121,26 @@ pub struct Receipt {
 }
 
 impl Partitions {
-    pub(super) fn push(&mut self, partition: PartitionId, offset: i64, record: Record) {
-        self.assigned.entry(partition).or_default().buffer.push(offset, record);
+    /// Buffers a record, and returns whether its partition must now be paused (`true`) or resumed (`false`).
+    pub(super) fn push(&mut self, id: &PartitionId, offset: i64, record: Record) -> Option<bool> {
+        let partition = self.assigned.entry(id.clone()).or_default();
+        // A partition that is busy or delayed still has that record in its buffer.
+        if partition.buffer.front().is_none() {
+            self.ready.insert((partition.sequence, id.clone()));
+        }
+        let is_crowded = self.reserve.is_crowded();
+        self.reserve.update(&mut partition.buffer, |buffer| {
+            buffer.push(offset, record);
+            buffer.regulate(is_crowded)
+        })
     }
 
-    /// Returns the partitions that must now be paused (`true`) or resumed (`false`).
+    /// Returns the partitions that must now be paused (`true`) or resumed (`false`). This passes over all of them.
     pub(super) fn regulate(&mut self) -> Vec<(PartitionId, bool)> {
-        let is_crowded = Buffer::are_crowded(self.buffers());
+        let is_crowded = self.reserve.is_crowded();
         let mut changes = Vec::new();
         for (id, partition) in &mut self.assigned {
-            if let Some(must_pause) = partition.buffer.regulate(is_crowded) {
+            if let Some(must_pause) = self.reserve.update(&mut partition.buffer, |buffer| buffer.regulate(is_crowded)) {
                 changes.push((id.clone(), must_pause));
             }
         }
@@ -133,11 +148,7 @@ impl Partitions {
     }
 
     pub(super) fn have_room(&self) -> bool {
-        Buffer::have_room(self.buffers())
-    }
-
-    fn buffers(&self) -> impl Iterator<Item = &Buffer> {
-        self.assigned.values().map(|partition| &partition.buffer)
+        self.reserve.has_room()
     }
 
     /// Returns whether every record that the partition has received is acknowledged.
@@ -148,43 +159,49 @@ impl Partitions {
     /// Removes a revoked partition. A watched record's crash count is incremented before its handler starts, so if the
     /// partition has such a record, this returns the checkpoint that undoes the increment.
     pub(super) fn revoke(&mut self, partition: &PartitionId) -> Option<Checkpoint> {
-        self.assigned.remove(partition)?.handover
+        let (id, revoked) = self.assigned.remove_entry(partition)?;
+        self.reserve.remove(&revoked.buffer);
+        match revoked.retry_at {
+            Some(at) => self.delayed.remove(&(at, id)),
+            None => self.ready.remove(&(revoked.sequence, id)),
+        };
+        revoked.handover
     }
 
     /// Drops all partitions without committing, so that unsettled deliveries stay counted as crashes.
     pub(super) fn abandon(&mut self) {
         self.assigned.clear();
+        self.reserve = Reserve::default();
+        self.ready.clear();
+        self.delayed.clear();
     }
 
     /// Delivers from the ready partition that was served least recently.
     pub(super) fn deliver(&mut self) -> Option<Delivery<Receipt>> {
         let now = Instant::now();
-        let ready = self.assigned.iter_mut().filter(|(_, partition)| {
-            !partition.is_busy && partition.buffer.front().is_some() && partition.retry_at.is_none_or(|at| at <= now)
-        });
-        let (id, partition) = ready.min_by_key(|(_, partition)| partition.sequence)?;
+        while self.delayed.first().is_some_and(|(at, _)| *at <= now) {
+            let (_, id) = self.delayed.pop_first()?;
+            let partition = self.assigned.get_mut(&id)?;
+            partition.retry_at = None;
+            self.ready.insert((partition.sequence, id));
+        }
+        let (_, id) = self.ready.pop_first()?;
+        let partition = self.assigned.get_mut(&id)?;
         let (offset, record) = partition.buffer.front()?.clone();
         self.last_sequence += 1;
         partition.sequence = self.last_sequence;
         partition.is_busy = true;
-        partition.retry_at = None;
         let opens_assignment = partition.watch_until.is_none();
         // A record stays watched through its retries.
         let is_watched = partition.handover.is_some() || partition.watch_until.is_none_or(|until| now < until);
-        let receipt = Receipt {
-            partition: id.clone(),
-            offset,
-            record,
-            opens_assignment,
-            is_watched,
-            sequence: self.last_sequence,
-        };
+        let receipt =
+            Receipt { partition: id, offset, record, opens_assignment, is_watched, sequence: self.last_sequence };
         Some(Delivery::new(receipt.record.message(), partition.history, receipt))
     }
 
     /// Starts to watch a delivery, given the previous owner's checkpoint if one was just read.
     pub(super) fn watch(&mut self, delivery: &mut Delivery<Receipt>, previous: Option<Checkpoint>) {
-        let Some(partition) = self.current(&delivery.receipt) else { return };
+        let Some(partition) = current(&mut self.assigned, &delivery.receipt) else { return };
         let offset = delivery.receipt.offset;
         partition.watch_until.get_or_insert(Instant::now() + previous.map_or(Duration::ZERO, |_| WATCH_PERIOD));
         if let Some(previous) = previous.filter(|previous| previous.offset == offset) {
@@ -195,40 +212,44 @@ impl Partitions {
     }
 
     pub(super) fn set_handover(&mut self, receipt: &Receipt, checkpoint: Checkpoint) {
-        if let Some(partition) = self.current(receipt) {
+        if let Some(partition) = current(&mut self.assigned, receipt) {
             partition.handover = Some(checkpoint);
         }
     }
 
     pub(super) fn is_current(&mut self, receipt: &Receipt) -> bool {
-        self.current(receipt).is_some()
+        current(&mut self.assigned, receipt).is_some()
     }
 
     /// Advances past the record. Returns `false` if its partition has been revoked since the delivery.
     pub(super) fn ack(&mut self, receipt: &Receipt) -> bool {
-        let Some(partition) = self.current(receipt) else { return false };
-        partition.buffer.pop();
+        let Some(partition) = current(&mut self.assigned, receipt) else { return false };
+        self.reserve.update(&mut partition.buffer, Buffer::pop);
         partition.blockage = None;
         partition.is_busy = false;
         partition.history = History::default();
         partition.handover = None;
+        if partition.buffer.front().is_some() {
+            self.ready.insert((partition.sequence, receipt.partition.clone()));
+        }
         true
     }
 
     pub(super) fn retry(&mut self, delivery: &Delivery<Receipt>, delay: Duration, queue: &str) {
-        if let Some(partition) = self.current(&delivery.receipt) {
+        if let Some(partition) = current(&mut self.assigned, &delivery.receipt) {
             partition.is_busy = false;
             partition.history = delivery.history;
-            partition.retry_at = Some(Instant::now() + delay);
             let Receipt { partition: id, offset, .. } = &delivery.receipt;
+            self.delayed.insert((*partition.retry_at.insert(Instant::now() + delay), id.clone()));
             partition.blockage.get_or_insert_with(|| Blockage::new(queue)).warn(queue, &id.topic, id.index, *offset);
         }
     }
+}
 
-    fn current(&mut self, receipt: &Receipt) -> Option<&mut Partition> {
-        let partition = self.assigned.get_mut(&receipt.partition)?;
-        (partition.is_busy && partition.sequence == receipt.sequence).then_some(partition)
-    }
+/// Returns the partition of `receipt`, unless that has been settled or its partition revoked.
+fn current<'a>(assigned: &'a mut HashMap<PartitionId, Partition>, receipt: &Receipt) -> Option<&'a mut Partition> {
+    let partition = assigned.get_mut(&receipt.partition)?;
+    (partition.is_busy && partition.sequence == receipt.sequence).then_some(partition)
 }
 
 impl fmt::Debug for Receipt {
@@ -260,8 +281,9 @@ mod tests {
         let mut buffered = Vec::new();
         for index in 0..5 {
             let mut count = 0;
-            while partitions.have_room() && partitions.regulate().is_empty() {
-                partitions.push(PartitionId::new("q", index), count, mebibyte.clone());
+            let mut must_pause = None;
+            while partitions.have_room() && must_pause.is_none() {
+                must_pause = partitions.push(&PartitionId::new("q", index), count, mebibyte.clone());
                 count += 1;
             }
             buffered.push(count);
@@ -272,13 +294,56 @@ mod tests {
         assert_eq!(buffered, [66, 66, 2, 2, 2]);
     }
 
+    fn deliver_all(partitions: &mut Partitions) -> Vec<Delivery<Receipt>> {
+        std::iter::from_fn(|| partitions.deliver()).collect()
+    }
+
+    fn indexes(deliveries: &[Delivery<Receipt>]) -> Vec<i32> {
+        deliveries.iter().map(|delivery| delivery.receipt.partition.index).collect()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn ready_partitions_take_turns_and_a_retry_waits_for_its_delay() {
+        let mut partitions = Partitions::default();
+        for (offset, index) in [0, 1, 2, 0, 1].into_iter().enumerate() {
+            partitions.push(&PartitionId::new("q", index), offset.try_into().unwrap(), record(1));
+        }
+        let first = deliver_all(&mut partitions);
+        assert_eq!(indexes(&first), [0, 1, 2]);
+        partitions.retry(&first[0], Duration::from_secs(1), "q");
+        assert!(partitions.ack(&first[2].receipt) && partitions.ack(&first[1].receipt));
+        // Neither a new record nor the other partitions make the first one ready.
+        partitions.push(&PartitionId::new("q", 0), 9, record(1));
+        let second = deliver_all(&mut partitions);
+        assert_eq!(indexes(&second), [1]);
+
+        partitions.push(&PartitionId::new("q", 2), 9, record(1));
+        tokio::time::advance(Duration::from_secs(1)).await;
+        assert_eq!(indexes(&deliver_all(&mut partitions)), [0, 2]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_revoked_partition_leaves_no_turn_and_no_memory_behind() {
+        for is_delayed in [false, true] {
+            let mut partitions = Partitions::default();
+            partitions.push(&id(), 0, record(70 << 20));
+            if is_delayed {
+                let delivery = partitions.deliver().unwrap();
+                partitions.retry(&delivery, Duration::ZERO, "q");
+            }
+            assert!(!partitions.have_room());
+            partitions.revoke(&id());
+            assert!(partitions.have_room() && partitions.ready.is_empty() && partitions.delayed.is_empty());
+        }
+    }
+
     #[test]
     fn a_late_result_is_ignored_even_if_the_partition_is_assigned_again() {
         let mut partitions = Partitions::default();
-        partitions.push(id(), 7, record(1));
+        partitions.push(&id(), 7, record(1));
         let late = partitions.deliver().unwrap();
         partitions.revoke(&id());
-        partitions.push(id(), 5, record(1));
+        partitions.push(&id(), 5, record(1));
         let current = partitions.deliver().unwrap();
         assert!(!partitions.ack(&late.receipt));
         partitions.retry(&late, Duration::ZERO, "q");

@@ -117,27 +117,30 @@ async fn poll<C: ClientContext + 'static>(client: &Client<C>, topic: &str, uses_
             && !may_be_outage
             && shared.lock().joined_at.is_none_or(|at| at.elapsed() < STARTUP_PERIOD)
     };
+    let set_paused = |partition: &PartitionId, must_pause| {
+        if must_pause { client.pause(&partition.to_list()) } else { client.resume(&partition.to_list()) }
+    };
     let mut has_received = false;
     let mut warned_at = HashMap::new();
     let mut regulation = interval(REGULATE_INTERVAL);
     let mut positions = interval(POSITION_INTERVAL);
     loop {
         coop::consume_budget().await;
-        let changes = shared.lock().regulate();
-        for (partition, must_pause) in changes {
-            if must_pause { client.pause(&partition.to_list()) } else { client.resume(&partition.to_list()) }?;
-        }
         let has_room = shared.lock().have_room();
         tokio::select! {
-            _ = regulation.tick() => {}
+            _ = regulation.tick() => {
+                let changes = shared.lock().regulate();
+                changes.iter().try_for_each(|(partition, must_pause)| set_paused(partition, *must_pause))?;
+            }
             _ = positions.tick() => store_idle_positions(client),
             received = client.recv(), if has_room => match received {
                 Ok(record) => {
                     has_received = true;
                     let partition = PartitionId::new(record.topic(), record.partition());
                     let copy = Record::read(&record);
-                    shared.lock().push(partition, record.offset(), copy);
+                    let change = shared.lock().push(&partition, record.offset(), copy);
                     shared.changed.notify_one();
+                    change.map_or(Ok(()), |must_pause| set_paused(&partition, must_pause))?;
                 }
                 Err(KafkaError::PartitionEOF(_)) => {}
                 Err(error) if is_fatal(&error) || (!has_received && is_misconfigured(&error)) => return Err(error),
