@@ -23,18 +23,27 @@ impl Canonical {
         self.0.len()
     }
 
+    pub(super) fn reserve(&mut self, bytes: usize) {
+        self.0.reserve(bytes);
+    }
+
     pub(super) fn digest(&self) -> blake3::Hash {
         blake3::hash(&self.0)
     }
 
+    #[inline]
     pub(super) fn atom(&mut self, tag: u8, content: &[u8]) {
         if let Ok(length @ ..=MAX_INLINE) = u8::try_from(content.len()) {
             self.0.extend_from_slice(&[tag, length]);
             self.0.extend_from_slice(content);
         } else {
-            self.0.extend_from_slice(&[tag, HASHED]);
-            self.0.extend_from_slice(blake3::hash(content).as_bytes());
+            self.hashed(tag, &blake3::hash(content));
         }
+    }
+
+    fn hashed(&mut self, tag: u8, hash: &blake3::Hash) {
+        self.0.extend_from_slice(&[tag, HASHED]);
+        self.0.extend_from_slice(hash.as_bytes());
     }
 
     /// Writes content that is compared byte for byte.
@@ -62,15 +71,37 @@ impl Canonical {
 
     /// Replaces `fields`, which were written last, with one atom. They are sorted by their first atom, the name. Fields
     /// with equal names keep their order.
-    pub(super) fn sort(&mut self, mut fields: Vec<Range<usize>>) {
-        let start = fields.first().map_or(self.len(), |field| field.start);
-        fields.sort_unstable_by_key(|field| (self.atom_at(field.start), field.start));
-        let mut sorted = Vec::with_capacity(self.len() - start);
+    pub(super) fn sort(&mut self, fields: &mut [Range<usize>]) {
+        let end = self.len();
+        let start = fields.first().map_or(end, |field| field.start);
+        // With this padding, the last field has 16 bytes too.
+        self.0.extend_from_slice(&[0; 16]);
+        let name = |field: &Range<usize>| (self.atom_at(field.start), field.start);
+        let prefix = |field: &Range<usize>| self.prefix_at(field.start);
+        fields.sort_unstable_by(|a, b| prefix(a).cmp(&prefix(b)).then_with(|| name(a).cmp(&name(b))));
+
+        // The sorted copy goes after the padding, which leaves room for the head of its atom.
+        let sorted = self.len();
         for field in fields {
-            sorted.extend_from_slice(&self.0[field]);
+            self.0.extend_from_within(field.clone());
         }
-        self.0.truncate(start);
-        self.atom(b'{', &sorted);
+        if let Ok(length @ ..=MAX_INLINE) = u8::try_from(end - start) {
+            self.0[start..start + 2].copy_from_slice(&[b'{', length]);
+            self.0.copy_within(sorted.., start + 2);
+            self.0.truncate(end + 2);
+        } else {
+            let hash = blake3::hash(&self.0[sorted..]);
+            self.0.truncate(start);
+            self.hashed(b'{', &hash);
+        }
+    }
+
+    /// Returns the first 16 bytes of an atom, padded with zeros. They are much faster to compare than a slice.
+    #[inline]
+    fn prefix_at(&self, start: usize) -> u128 {
+        let bytes = self.0[start..].first_chunk().expect("the padding follows");
+        let bits = 8 * (2 + u32::from(bytes[1]));
+        u128::from_be_bytes(*bytes) & !u128::MAX.unbounded_shr(bits)
     }
 
     fn atom_at(&self, start: usize) -> &[u8] {

@@ -49,7 +49,7 @@ fn write_parts(out: &mut Canonical, media_type: &MediaType, body: &[u8], depth: 
         fields.push(start..out.len());
     }
     if is_form {
-        out.sort(fields);
+        out.sort(&mut fields);
     }
     out.atom(b')', rest[2..].trim_ascii());
     Some(())
@@ -80,7 +80,7 @@ fn write_part(out: &mut Canonical, part: &[u8], depth: usize) -> bool {
         out.atom(b'V', header.value);
         others.push(start..out.len());
     }
-    out.sort(others);
+    out.sort(&mut others);
     match media_type {
         Some(media_type) => write_entity(out, &media_type, content, depth + 1),
         None => out.opaque(content),

@@ -42,7 +42,7 @@ pub(super) fn write_form(out: &mut Canonical, form: &[u8]) {
         out.atom(b'V', &decode(value));
         fields.push(start..out.len());
     }
-    out.sort(fields);
+    out.sort(&mut fields);
 }
 
 /// Writes a field's name. The order of `item[][id]` and `item[][size]` determines which elements they belong to, so
