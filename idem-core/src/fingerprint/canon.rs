@@ -22,6 +22,7 @@ use std::array;
 /// The error for a failed `Serialize`. It discards the message, which may contain data.
 pub(super) use std::fmt::Error as Refused;
 use std::fmt::{self, Write as _};
+use std::ops::Range;
 
 use serde::Serialize;
 
@@ -72,6 +73,7 @@ pub(super) struct Entry {
 }
 
 impl Entry {
+    #[inline]
     pub(super) fn new(start: usize, key_end: usize, end: usize) -> Self {
         Self { start, key_end, end, word: 0 }
     }
@@ -90,6 +92,7 @@ impl Canon {
 
     /// Writes a nested value. If its `Serialize` fails, the partial output is removed, because the enclosing value's
     /// `Serialize` may ignore the error and continue writing.
+    #[inline]
     pub(super) fn part<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Refused> {
         let depth = self.depth;
         if depth == MAX_DEPTH {
@@ -107,10 +110,12 @@ impl Canon {
         })
     }
 
+    #[inline]
     pub(super) fn tag(&mut self, tag: u8) {
         self.bytes.push(tag);
     }
 
+    #[inline]
     pub(super) fn signed(&mut self, value: i128) {
         match u128::try_from(value) {
             Ok(value) => self.unsigned(value),
@@ -118,15 +123,23 @@ impl Canon {
         }
     }
 
+    #[inline]
     pub(super) fn unsigned(&mut self, value: u128) {
         self.integer(INTEGER, value);
     }
 
+    #[inline]
     fn integer(&mut self, tag: u8, value: u128) {
-        let zeros = value.leading_zeros() as usize / 8;
-        self.sized(tag, &value.to_be_bytes()[zeros..]);
+        let zeros = value.leading_zeros() / 8;
+        let length = 16 - zeros.to_le_bytes()[0];
+        let end = self.bytes.len() + 2 + usize::from(length);
+        // Copying a constant number of bytes and dropping the excess is faster than copying a variable number.
+        self.bytes.extend_from_slice(&[tag, length]);
+        self.bytes.extend_from_slice(&value.unbounded_shl(8 * zeros).to_be_bytes());
+        self.bytes.truncate(end);
     }
 
+    #[inline]
     pub(super) fn float(&mut self, value: f64) {
         let bits = if value.is_nan() {
             0x7ff8_0000_0000_0000
@@ -139,16 +152,17 @@ impl Canon {
         self.bytes.extend_from_slice(&bits.to_be_bytes());
     }
 
+    #[inline]
     pub(super) fn text(&mut self, value: &str) {
         self.sized(TEXT, value.as_bytes());
     }
 
+    #[inline]
     pub(super) fn sized(&mut self, tag: u8, content: &[u8]) {
-        self.tag(tag);
         match u8::try_from(content.len()) {
-            Ok(length) if length < LONG => self.tag(length),
+            Ok(length) if length < LONG => self.bytes.extend_from_slice(&[tag, length]),
             _ => {
-                self.tag(LONG);
+                self.bytes.extend_from_slice(&[tag, LONG]);
                 self.bytes.extend_from_slice(&long_length(content.len()));
             }
         }
@@ -182,12 +196,14 @@ impl Canon {
 
     /// Inserts the `Some` tag before the value at `start` if that value is a `None` or a tagged `Some`, so that
     /// `Some(None)` differs from `None`. Any other `Some(x)` is written as plain `x`.
+    #[inline]
     pub(super) fn mark_some(&mut self, start: usize) {
         if let Some(&(NONE | SOME)) = self.bytes.get(start) {
             self.bytes.insert(start, SOME);
         }
     }
 
+    #[inline]
     pub(super) fn open_sequence(&mut self) {
         self.tag(SEQUENCE);
     }
@@ -198,6 +214,7 @@ impl Canon {
         self.unsigned(index.into());
     }
 
+    #[inline]
     pub(super) fn close(&mut self) {
         self.tag(END);
     }
@@ -221,23 +238,31 @@ impl Canon {
 
 /// Sorts `entries` by the bytes of their keys, which are known to agree before `offset`.
 ///
-/// Comparing integers is several times faster than comparing slices, so this sorts many entries by eight bytes at a
+/// Comparing integers is several times faster than comparing slices, so this sorts entries by eight bytes at a
 /// time. The limit on `offset` bounds the recursion.
 fn sort(entries: &mut [Entry], bytes: &[u8], offset: usize) {
     let key = |entry: &Entry| &bytes[entry.start..entry.key_end];
-    if entries.len() <= 16 || offset >= 128 {
+    if offset >= 128 {
         // A map may write the same key twice. Such entries keep their order.
         entries.sort_unstable_by(|a, b| key(a).cmp(key(b)).then(a.start.cmp(&b.start)));
         return;
     }
     for entry in &mut *entries {
-        let rest = key(entry).get(offset..).unwrap_or_default();
-        entry.word = u64::from_be_bytes(array::from_fn(|index| rest.get(index).copied().unwrap_or(0)));
+        entry.word = word(bytes, entry.start + offset..entry.key_end);
     }
     entries.sort_unstable_by_key(|entry| entry.word);
     for tied in entries.chunk_by_mut(|a, b| a.word == b.word).filter(|tied| tied.len() > 1) {
         sort(tied, bytes, offset + 8);
     }
+}
+
+/// Returns the first eight bytes of `range`, padded with zeros.
+fn word(bytes: &[u8], range: Range<usize>) -> u64 {
+    let rest = bytes.get(range.start..).unwrap_or_default();
+    let word =
+        rest.first_chunk().copied().unwrap_or_else(|| array::from_fn(|index| rest.get(index).copied().unwrap_or(0)));
+    let length = u32::try_from(range.len()).unwrap_or(8).min(8);
+    u64::from_be_bytes(word) & !u64::MAX.unbounded_shr(8 * length)
 }
 
 fn long_length(length: usize) -> [u8; 8] {

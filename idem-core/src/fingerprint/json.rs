@@ -15,6 +15,7 @@ pub(super) enum Private {
 }
 
 impl Private {
+    #[inline]
     pub(super) fn from_struct_name(name: &str) -> Option<Self> {
         match name {
             "$serde_json::private::Number" => Some(Self::Number),

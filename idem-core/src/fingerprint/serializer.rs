@@ -18,6 +18,7 @@ type Written = Result<(), Refused>;
 /// Implements the numeric methods. A number has the same encoding whatever its width.
 macro_rules! integers {
     ($($method:ident $write:ident $type:ty),*) => {$(
+        #[inline]
         fn $method(self, value: $type) -> Written {
             self.$write(value.into());
             Ok(())
@@ -49,6 +50,7 @@ impl<'a> Serializer for &'a mut Canon {
         serialize_f32 float f32, serialize_f64 float f64
     }
 
+    #[inline]
     fn serialize_bool(self, value: bool) -> Written {
         self.tag(if value { TRUE } else { FALSE });
         Ok(())
@@ -59,6 +61,7 @@ impl<'a> Serializer for &'a mut Canon {
         Ok(())
     }
 
+    #[inline]
     fn serialize_str(self, value: &str) -> Written {
         self.text(value);
         Ok(())
@@ -73,6 +76,7 @@ impl<'a> Serializer for &'a mut Canon {
         Ok(())
     }
 
+    #[inline]
     fn serialize_none(self) -> Written {
         self.tag(NONE);
         Ok(())
@@ -85,6 +89,7 @@ impl<'a> Serializer for &'a mut Canon {
         Ok(())
     }
 
+    #[inline]
     fn serialize_unit(self) -> Written {
         self.tag(UNIT);
         Ok(())
@@ -96,6 +101,7 @@ impl<'a> Serializer for &'a mut Canon {
 
     // Encoded as text, so that changing a `String` argument to an enum does not change the fingerprints of existing
     // requests.
+    #[inline]
     fn serialize_unit_variant(self, _: Name, _: u32, variant: Name) -> Written {
         self.serialize_str(variant)
     }
@@ -111,6 +117,7 @@ impl<'a> Serializer for &'a mut Canon {
         self.part(value)
     }
 
+    #[inline]
     fn serialize_seq(self, _: Option<usize>) -> Result<Items<'a>, Refused> {
         self.open_sequence();
         Ok(Items(self))
@@ -135,6 +142,7 @@ impl<'a> Serializer for &'a mut Canon {
         Ok(())
     }
 
+    #[inline]
     fn serialize_tuple(self, _: usize) -> Result<Items<'a>, Refused> {
         self.serialize_seq(None)
     }
@@ -148,10 +156,12 @@ impl<'a> Serializer for &'a mut Canon {
         self.serialize_seq(None)
     }
 
+    #[inline]
     fn serialize_map(self, _: Option<usize>) -> Result<Entries<'a>, Refused> {
         Ok(Entries::open(self))
     }
 
+    #[inline]
     fn serialize_struct(self, name: Name, _: usize) -> Result<Fields<'a>, Refused> {
         Ok(match Private::from_struct_name(name) {
             None => Fields::Entries(Entries::open(self)),
@@ -191,10 +201,12 @@ macro_rules! items {
             type Ok = ();
             type Error = Refused;
 
+            #[inline]
             fn $method<T: Serialize + ?Sized>(&mut self, value: &T) -> Written {
                 self.0.part(value)
             }
 
+            #[inline]
             fn end(self) -> Written {
                 self.0.close();
                 Ok(())
@@ -221,18 +233,21 @@ pub(super) struct Entries<'a> {
 }
 
 impl<'a> Entries<'a> {
+    #[inline]
     pub(super) fn open(canon: &'a mut Canon) -> Self {
         canon.tag(MAP);
         Self { first: canon.entries.len(), canon, open: None, sorted: true }
     }
 
     /// Writes the value of the entry whose key is at `start..key_end`.
+    #[inline]
     fn value<T: Serialize + ?Sized>(&mut self, (start, key_end): (usize, usize), value: &T) -> Written {
         let written = self.canon.part(value);
         self.end_entry(start, key_end);
         written
     }
 
+    #[inline]
     fn end_entry(&mut self, start: usize, key_end: usize) {
         let Canon { bytes, entries, .. } = &mut *self.canon;
         // Drops the entry if its value failed to serialize, or is `None`, which is equivalent to an absent entry.
@@ -240,13 +255,17 @@ impl<'a> Entries<'a> {
             bytes.truncate(start);
             return;
         }
-        if let Some(last) = entries[self.first..].last() {
-            self.sorted &= bytes[last.start..last.key_end] <= bytes[start..key_end];
+        if self.sorted
+            && let Some(last) = entries[self.first..].last()
+        {
+            // Keys usually differ in their lengths, so this is faster than a call of `memcmp`.
+            self.sorted = bytes[last.start..last.key_end].iter().le(&bytes[start..key_end]);
         }
         let end = bytes.len();
         entries.push(Entry::new(start, key_end, end));
     }
 
+    #[inline]
     fn close(self) -> Written {
         if self.open.is_some() {
             return Err(Refused);
@@ -279,6 +298,7 @@ impl SerializeMap for Entries<'_> {
         self.value(key, value)
     }
 
+    #[inline]
     fn end(self) -> Written {
         self.close()
     }
@@ -296,6 +316,7 @@ macro_rules! fields {
             type Ok = ();
             type Error = Refused;
 
+            #[inline]
             fn serialize_field<T: Serialize + ?Sized>(&mut self, key: Name, value: &T) -> Written {
                 match self {
                     Self::Entries(entries) => {
@@ -311,6 +332,7 @@ macro_rules! fields {
                 }
             }
 
+            #[inline]
             fn end(self) -> Written {
                 match self {
                     Self::Entries(entries) => entries.close(),

@@ -370,3 +370,32 @@ fn an_error_names_the_type_and_no_data() {
     }
     assert!(std::error::Error::source(&failed).is_none());
 }
+
+/// Entries in the order given, which may repeat a key.
+struct Pairs(Vec<(String, i128)>);
+
+impl Serialize for Pairs {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(self.0.iter().map(|(key, value)| (key, value)))
+    }
+}
+
+/// The expected digest comes from the encoder of 0.3.0.
+#[test]
+fn seeded_maps_keep_their_stored_form() {
+    let mut state = 1_u64;
+    let mut next = || {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        u16::try_from(state >> 48).unwrap()
+    };
+    let mut all = blake3::Hasher::new();
+    for length in (0..2000).map(|number| number % 50) {
+        let prefix = "k".repeat([0, 3, 5, 6, 13, 125, 300][usize::from(next() % 7)]);
+        let entry = |_| {
+            let integer = (i128::from(next()) - 0x8000) << (next() % 113);
+            (format!("{prefix}{}", next() % [4, 120][usize::from(next() % 2)]), integer)
+        };
+        all.update(&form(&Pairs((0..length).map(entry).collect())));
+    }
+    assert_eq!(&all.finalize().to_hex()[..32], "c8f2016a322b5441ba2ce9d9c9b2f5da");
+}
