@@ -15,13 +15,30 @@ use tokio::time::Instant;
 /// How long to reject writes before querying the server again.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Returns those of the comma-separated tags `$1` that are still locked. A backend that only waits for its vanished
-/// client does not count, because it is no sign that new writes would get stuck.
-pub(crate) const RUNNING: &str = "
-    SELECT convert_to(tag, 'UTF8') FROM unnest(string_to_array(encode($1, 'escape'), ',')) AS tag
-    WHERE tag::bigint IN (
-        SELECT (classid::bigint << 32) | objid::bigint FROM pg_locks LEFT JOIN pg_stat_activity USING (pid)
-        WHERE locktype = 'advisory' AND wait_event_type IS DISTINCT FROM 'Client')";
+/// Builds a query that returns those of the comma-separated tags `$1` that are still locked. A backend that only waits
+/// for its vanished client does not count, because it is no sign that new writes would get stuck.
+macro_rules! running {
+    ($condition:literal) => {
+        concat!(
+            "SELECT convert_to(tag, 'UTF8') FROM unnest(string_to_array(encode($1, 'escape'), ',')) AS tag
+            WHERE tag::bigint IN (
+                SELECT (classid::bigint << 32) | objid::bigint FROM pg_locks LEFT JOIN pg_stat_activity USING (pid)
+                WHERE locktype = 'advisory' AND wait_event_type IS DISTINCT FROM 'Client'",
+            $condition,
+            ")"
+        )
+    };
+}
+
+pub(crate) const RUNNING: &str = running!("");
+
+/// Like [`RUNNING`], for transactions that enable the server's check for a closed connection. A commit whose deferred
+/// constraint or trigger is still running does not count, because that check soon ends it, and other calls may not need
+/// what it waits for. The server's own interval may be too long for that, however.
+pub(crate) const RUNNING_DESPITE_CHECK: &str = running!(
+    " AND (query LIKE 'CLOSE idem%' AND coalesce(wait_event_type, '') IN ('', 'Lock', 'Timeout', 'Extension') AND (
+        SELECT setting::int <= 30000 FROM pg_settings WHERE name = 'client_connection_check_interval')) IS NOT TRUE"
+);
 
 /// Returns a tag that fits in a `bigint`.
 pub(crate) fn new_tag() -> String {

@@ -12,7 +12,7 @@ use idem_core::store::StoreError;
 use super::open::Open;
 use super::session::Session;
 use crate::Adapter;
-use crate::abandoned::{Budget, RUNNING, Stalled};
+use crate::abandoned::{Budget, RUNNING, RUNNING_DESPITE_CHECK, Stalled};
 use crate::error::{NO_PRIVILEGE, PostgresError, sqlstate};
 use crate::transaction::{Claimed, ask, execute};
 
@@ -56,7 +56,8 @@ impl<S: Session> Open<S> {
             // Postgres shows what a session waits for only to its login role, which this one may have left. An idle
             // session whose connection was lost would then count as stalled until the server notices.
             execute(self, "SET LOCAL ROLE NONE").await?;
-            let running = match self.query(RUNNING, &[tags.join(",").as_bytes()]).await {
+            let query = if self.pool.rejects_check.load(Relaxed) { RUNNING } else { RUNNING_DESPITE_CHECK };
+            let running = match self.query(query, &[tags.join(",").as_bytes()]).await {
                 Err(error) if error.sqlstate() == Some(NO_PRIVILEGE) => None,
                 reply => Some(reply.map_err(PostgresError::uncommitted)?),
             };

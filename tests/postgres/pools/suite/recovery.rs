@@ -294,13 +294,48 @@ async fn the_connection_check_lasts_for_the_transaction_and_keeps_the_servers_ow
     }
 }
 
+const REJECT_CHECK: &str = "
+    CREATE FUNCTION set_config(text, text, boolean) RETURNS text LANGUAGE plpgsql AS $$
+    BEGIN RAISE invalid_parameter_value USING MESSAGE = 'not on this platform'; END $$";
+
+#[tokio::test]
+async fn a_commit_that_waits_for_a_lock_stops_other_calls_only_if_no_check_ends_it() {
+    for (lock, interval, is_rejected) in [
+        ("SELECT FROM customers FOR UPDATE", "20s", false),
+        ("LOCK customers", "20s", false),
+        ("SELECT FROM customers FOR UPDATE", "1h", false),
+        ("SELECT FROM customers FOR UPDATE", "0", true),
+    ] {
+        let interval_setting = format!("client_connection_check_interval={interval}");
+        let settings = ["max_prepared_transactions=1", "search_path=public,pg_catalog", &interval_setting];
+        let Some(shop) = Shop::start(&settings) else { return };
+        shop.sql(
+            "CREATE TABLE customers (id int PRIMARY KEY); INSERT INTO customers VALUES (1);
+            CREATE TABLE invoices (customer int REFERENCES customers INITIALLY DEFERRED)",
+        );
+        if is_rejected {
+            shop.sql(REJECT_CHECK);
+        }
+        shop.sql(&format!("BEGIN; {lock}; PREPARE TRANSACTION 'lock'"));
+        let pool = shop.pool(SIZE);
+        let invoice = call("invoice").run_on(&pool, async |db, _| run(db, "INSERT INTO invoices VALUES (1)").await);
+        let time_out = async {
+            eventually("the commit waits", || shop.sessions("wait_event_type = 'Lock'") == 1).await;
+            skip_ahead(STATEMENT_LIMIT).await;
+        };
+        assert_eq!(idem_error(tokio::join!(invoice, time_out).0).kind(), AMBIGUOUS);
+        if is_rejected || interval == "1h" {
+            assert_stalled(&pool).await;
+        } else {
+            pay(&pool, "another customer").await.unwrap();
+        }
+    }
+}
+
 #[tokio::test]
 async fn calls_work_on_a_server_that_rejects_the_connection_check() {
     let Some(shop) = Shop::start(&["search_path=public,pg_catalog"]) else { return };
-    shop.sql(
-        "CREATE FUNCTION set_config(text, text, boolean) RETURNS text LANGUAGE plpgsql AS $$
-        BEGIN RAISE invalid_parameter_value USING MESSAGE = 'not on this platform'; END $$",
-    );
+    shop.sql(REJECT_CHECK);
     let rejections = || shop.server.log().unwrap().matches("ERROR:  not on this platform").count();
     for first in calls() {
         let pool = shop.pool(1);
