@@ -158,6 +158,8 @@ impl<S: Session> Transaction<S::Via> for Owned<S> {
                 Err(error) => return Err(error),
             };
             if is_stale {
+                // This frees the key before the engine claims again, with a new snapshot.
+                self.undo_call(depth).await?;
                 return Ok(ClaimReply::InFlight { left: Duration::ZERO });
             }
             execute(tx, &declare(&guard(depth), table)).await?;

@@ -289,15 +289,27 @@ async fn a_call_has_the_pools_isolation_level_and_does_not_run_if_its_snapshot_h
             shop.sql("SELECT nextval('gate')");
         };
         let (late, ()) = tokio::join!(pay(), overtake);
-        if level == "read committed" {
-            late.unwrap();
-        } else {
-            let conflict = idem_error(late);
-            assert_eq!((conflict.kind(), conflict.retry_after()), (ErrorKind::InFlight, Some(Duration::ZERO)));
-        }
+        late.unwrap();
         pay().await.unwrap();
         assert_eq!(runs.load(SeqCst), 1, "{level}");
         assert_eq!(shop.sql("SELECT order_id FROM payments"), level);
+    }
+}
+
+#[tokio::test]
+async fn an_expired_key_runs_although_a_sweep_deletes_its_record_during_the_claim() {
+    for level in ["repeatable read", "serializable"] {
+        let Some(shop) = Shop::start(&[&format!("default_transaction_isolation={level}")]) else { return };
+        shop.sql("INSERT INTO idem_records VALUES ('pay::order', '', now())");
+        shop.sql(PAUSE_FIRST_CLAIM);
+        let pool = shop.pool(2);
+        let sweep = async {
+            eventually("the claim pauses", || shop.sessions("wait_event = 'PgSleep'") == 1).await;
+            shop.sql("DELETE FROM idem_records");
+            shop.sql("SELECT nextval('gate')");
+        };
+        assert!(!tokio::join!(pay(&pool, "order"), sweep).0.unwrap().is_replayed());
+        assert_eq!(shop.stored(), (1, 1));
     }
 }
 

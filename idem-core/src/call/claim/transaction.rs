@@ -1,5 +1,6 @@
 //! Claims in the caller's transaction.
 
+use std::mem::take;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -60,6 +61,7 @@ impl Claiming {
     /// safely be cancelled there.
     async fn decide_in<Via, X: Transaction<Via> + ?Sized>(&self, tx: &mut X) -> (usize, Result<Decision, Failure>) {
         let mut waiting = Waiting::since(Instant::now());
+        let mut may_renew_snapshot = tx.pool_id().is_some();
         let (index, decision) = loop {
             let pause = {
                 let (index, decision) = match self.several_locations() {
@@ -68,6 +70,12 @@ impl Claiming {
                 };
                 if !matches!(decision, Ok(Decision::Acquired(..))) {
                     tx.leave_call(matches!(decision, Ok(Decision::Replay { .. })));
+                }
+                // The record has changed since the transaction's snapshot, perhaps only because a sweep has deleted it.
+                // On a pool, the next claim begins a new transaction.
+                let is_stale = matches!(decision, Err(Failure::InFlight { retry_after: Duration::ZERO }));
+                if is_stale && take(&mut may_renew_snapshot) {
+                    continue;
                 }
                 let Some(pause) = waiting.next_pause(&decision, self.policy.get_on_conflict()) else {
                     break (index, decision);
