@@ -70,6 +70,11 @@ async fn a_body_that_breaks_its_transaction_and_returns_ok_fails_the_call() {
         CREATE FUNCTION conflict() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE serialization_failure; END';
         CREATE CONSTRAINT TRIGGER conflict AFTER INSERT ON seats INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION conflict()",
     );
+    shop.sql(
+        "CREATE TABLE checks (code text);
+        CREATE FUNCTION reject() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE USING ERRCODE = NEW.code; END';
+        CREATE CONSTRAINT TRIGGER reject AFTER INSERT ON checks INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION reject()",
+    );
     let pool = shop.pool(1);
     let rolled_back = "pay: the transaction could not commit, and was rolled back";
     for (statement, sqlstate, kind, message) in [
@@ -80,6 +85,11 @@ async fn a_body_that_breaks_its_transaction_and_returns_ok_fails_the_call() {
         ("ROLLBACK; BEGIN; INSERT INTO payments VALUES ('later')", None, UNAVAILABLE, rolled_back),
         ("INSERT INTO seats VALUES (1)", Some("40001"), UNAVAILABLE, rolled_back),
         ("INSERT INTO tickets VALUES (1)", Some("23503"), ErrorKind::Constraint, "deferred constraint"),
+        ("INSERT INTO checks VALUES ('raise_exception')", Some("P0001"), ErrorKind::Constraint, "deferred constraint"),
+        ("INSERT INTO checks VALUES ('division_by_zero')", Some("22012"), ErrorKind::Constraint, "deferred constraint"),
+        ("INSERT INTO checks VALUES ('45000')", Some("45000"), ErrorKind::Constraint, "deferred constraint"),
+        ("INSERT INTO checks VALUES ('lock_not_available')", Some("55P03"), UNAVAILABLE, rolled_back),
+        ("INSERT INTO checks VALUES ('disk_full')", Some("53100"), UNAVAILABLE, rolled_back),
     ] {
         for call in calls() {
             let careless = call.run_on(&pool, async |db, _| {
