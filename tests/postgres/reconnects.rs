@@ -115,7 +115,17 @@ fn short_runtimes_can_share_a_store() {
 
 #[tokio::test]
 async fn calls_resume_half_a_second_after_the_address_is_corrected() {
+    correct_the_address("read committed").await;
+}
+
+#[tokio::test]
+async fn serializable_calls_resume_half_a_second_after_the_address_is_corrected() {
+    correct_the_address("serializable").await;
+}
+
+async fn correct_the_address(level: &str) {
     let Some(db) = Db::start(&[]).await else { return };
+    db.run(&format!("ALTER DATABASE postgres SET default_transaction_isolation = '{level}'")).await;
     let standby = db.server.replica().unwrap();
     let address = Proxy::start(standby.port()).unwrap();
     for engine in engines(&address) {

@@ -37,7 +37,7 @@ adapt!(deadpool_postgres::Transaction<'_>, &deadpool_postgres::Transaction<'_>, 
 
 pub(super) fn convert(error: Error) -> PostgresError {
     let Some(error) = error.as_db_error() else { return PostgresError::new(None, error) };
-    let mut converted = PostgresError::new(Some(error.code().code()), error.message());
+    let mut converted = PostgresError::from_server(Some(error.code().code()), error.message(), error.routine());
     converted.may_have_committed = matches!(error.parsed_severity(), Some(Severity::Fatal | Severity::Panic));
     converted
 }

@@ -24,7 +24,7 @@ use super::{
     COMPLETE, Claimed, LOCKED, NO_TABLE, declare, execute, find_call, guard, insert, lock_call, probe_call, supersede,
 };
 use crate::adapter::Adapter;
-use crate::error::{PostgresError, READ_ONLY, SERIALIZATION_FAILURE, sqlstate};
+use crate::error::{PostgresError, SERIALIZATION_FAILURE, sqlstate};
 
 /// How long a failed call waits for its rollback, which is behind any statement that the body has left running.
 const ROLLBACK_WAIT: Duration = Duration::from_secs(1);
@@ -134,11 +134,7 @@ impl<S: Session> Transaction<S::Via> for Owned<S> {
     }
 
     async fn lock_call(&mut self, request: &Claim) -> Result<ClaimReply, StoreError> {
-        let reply = lock_call(self.set_up().await?, request).await;
-        if reply.as_ref().err().and_then(sqlstate) == Some(READ_ONLY) {
-            return Err(self.refuse_read_only());
-        }
-        reply
+        lock_call(self.set_up().await?, request).await
     }
 
     async fn enter_call(&mut self, request: &Claim, depth: u32) -> Result<ClaimReply, StoreError> {

@@ -44,6 +44,9 @@ impl Claiming {
         } else if !self.span.has_identity() {
             let entered = self.span.inside(pin!(tx.enter_keyless_call(depth()))).await;
             is_guarded = matches!(entered, Ok(true));
+            if entered.is_err() {
+                tx.leave_call(false);
+            }
             (0, entered.map(|_| Decision::Unprotected).map_err(Failure::CannotCommit))
         } else {
             self.span.inside(pin!(self.decide_in(tx))).await

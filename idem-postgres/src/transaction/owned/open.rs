@@ -12,7 +12,7 @@ use super::pools::PoolState;
 use super::session::Session;
 use crate::abandoned::new_tag;
 use crate::adapter::Adapter;
-use crate::error::{ABORTED, PostgresError, warn_outdated_schema};
+use crate::error::{ABORTED, PostgresError, READ_ONLY, warn_outdated_schema};
 use crate::sweep::{SWEEP, Sweep};
 
 /// How long each of idem's own statements may take. That includes the wait for one that the body has left running.
@@ -90,9 +90,11 @@ impl<S: Session> Open<S> {
             self.pool.abandoned.add(self.may_outlive_connection.then_some(&self.tag));
             return Err(PostgresError::timed_out());
         };
-        // This may be the error of a statement that sqlx has queued for the body, such as an advisory unlock.
-        if reply.as_ref().is_err_and(|error| error.sqlstate() == Some(ABORTED)) {
-            self.fate = Fate::CloseAfterRollback;
+        match reply.as_ref().err().and_then(PostgresError::sqlstate) {
+            // This may be the error of a statement that sqlx has queued for the body, such as an advisory unlock.
+            Some(ABORTED) => self.fate = Fate::CloseAfterRollback,
+            Some(READ_ONLY) => self.note_unwritable(),
+            _ => {}
         }
         reply
     }

@@ -97,7 +97,17 @@ impl Shop {
 
 #[tokio::test]
 async fn a_pool_that_has_connected_to_a_standby_recovers_after_the_failover() {
+    recover_from_a_standby("read committed").await;
+}
+
+#[tokio::test]
+async fn a_serializable_pool_that_has_connected_to_a_standby_recovers_after_the_failover() {
+    recover_from_a_standby("serializable").await;
+}
+
+async fn recover_from_a_standby(level: &str) {
     let Some(shop) = Shop::start(&[]) else { return };
+    shop.sql(&format!("ALTER DATABASE postgres SET default_transaction_isolation = '{level}'"));
     let standby = shop.server.replica().unwrap();
     let address = Proxy::start(standby.port()).unwrap();
     for new_call in [|| call("order"), keyless_call] {
