@@ -39,7 +39,7 @@ use crate::protocol::OnCrash;
 use crate::site::{NameError, Site};
 use crate::store::client::Client;
 use crate::store::none::NoStore;
-use crate::store::{Cause, Flaw, NotReady};
+use crate::store::{Cause, Flaw, NotReady, SweepEnd};
 use crate::telemetry::instruments::Instrumentation;
 
 /// The timeout of the readiness check.
@@ -105,6 +105,8 @@ struct Inner {
     renewers: Mutex<Vec<Renewer>>,
     /// The running calls and deferred writes.
     running: TaskTracker,
+    /// The sweeps that calls have started on their pools. The tracker is closed, so that it can be awaited at any time.
+    sweeps: TaskTracker,
     admission: Arc<Admission>,
     /// Whether `ready` has found that the server supports the durability level of claims.
     supports_claim_level: AtomicBool,
@@ -120,6 +122,8 @@ impl Engine {
         running: TaskTracker,
         fallbacks: Vec<Source>,
     ) -> Self {
+        let sweeps = TaskTracker::new();
+        sweeps.close();
         Self(Arc::new(Inner {
             settings,
             admission: Admission::new(store.timeout()),
@@ -128,6 +132,7 @@ impl Engine {
             names: Names::new(),
             renewers: Mutex::default(),
             running,
+            sweeps,
             fallbacks,
             instrumentation: Instrumentation::default(),
             supports_claim_level: AtomicBool::new(false),
@@ -207,6 +212,8 @@ impl Engine {
     /// A running call can still make nested calls, including `detach`ed ones. A call from a task that its body spawns
     /// counts as new. If your handlers spawn tasks that make calls, wait for those tasks first.
     ///
+    /// Within the same limit, this waits for a running deletion of expired Postgres records, but does not count it.
+    ///
     /// Call this while the runtimes that run the calls are still alive.
     ///
     /// Remaining calls are not cancelled. If the process exits before they finish, they are treated as crashed once
@@ -253,8 +260,15 @@ impl Engine {
     /// including defaults such as `loco_rs` and `tower_http`.
     pub async fn shutdown(&self, limit: Duration) -> usize {
         self.0.running.close();
-        // A timeout is not an error here. Whatever is still running is counted below.
-        let _ = tokio::time::timeout(limit, self.0.running.wait()).await;
+        let ended = async {
+            self.0.running.wait().await;
+            self.0.sweeps.wait().await;
+            if let Some(end) = self.store().backend().sweep_end() {
+                end.await;
+            }
+        };
+        // A timeout is not an error here. The calls that are still running are counted below.
+        let _ = tokio::time::timeout(limit, ended).await;
         let remaining = self.0.running.len();
         if remaining > 0 {
             tracing::warn!(
@@ -263,6 +277,11 @@ impl Engine {
             );
         }
         remaining
+    }
+
+    /// Makes a shutdown wait for the `end` of a sweep.
+    pub(crate) fn track_sweep(&self, end: SweepEnd) {
+        self.0.sweeps.spawn(end);
     }
 
     /// Counts a call as running until the token is dropped. Returns `None` if the engine is shutting down and refuses

@@ -4,7 +4,9 @@ use std::mem::replace;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use idem_core::store::SweepEnd;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use crate::error::PostgresError;
 
@@ -36,7 +38,8 @@ pub(crate) struct Sweeper(Arc<Mutex<State>>);
 struct State {
     /// The number of calls since the last sweep began.
     calls: u32,
-    is_running: bool,
+    /// Cancelled when the running sweep ends.
+    running: Option<CancellationToken>,
     has_warned: bool,
     /// When the pause after the last sweep ends.
     paused_until: Option<Instant>,
@@ -48,12 +51,16 @@ impl Sweeper {
         let mut state = lock(&self.0);
         state.calls = state.calls.saturating_add(1);
         let wait = if state.calls >= CALLS { Duration::ZERO } else { INTERVAL };
-        if state.is_running || state.paused_until.is_some_and(|until| Instant::now() < until + wait) {
+        if state.running.is_some() || state.paused_until.is_some_and(|until| Instant::now() < until + wait) {
             return None;
         }
         state.calls = 0;
-        state.is_running = true;
+        state.running = Some(CancellationToken::new());
         Some(Sweep { state: Arc::clone(&self.0), started_at: Instant::now(), has_failed: false })
+    }
+
+    pub(crate) fn sweep_end(&self) -> Option<SweepEnd> {
+        Some(Box::pin(lock(&self.0).running.clone()?.cancelled_owned()))
     }
 }
 
@@ -82,7 +89,9 @@ impl Drop for Sweep {
         // A sweep can seem to take hours if its runtime stops between calls.
         let pause = if self.has_failed { INTERVAL } else { INTERVAL.min(self.started_at.elapsed() * PAUSE) };
         let mut state = lock(&self.state);
-        state.is_running = false;
+        if let Some(running) = state.running.take() {
+            running.cancel();
+        }
         state.paused_until = Some(Instant::now() + pause);
     }
 }

@@ -148,9 +148,13 @@ impl Run {
             return reply;
         };
         let request = self.claim.complete(ending, self.kept(encoded));
-        let failure = match self.span.inside(pin!(tx.finish_call(&request, depth()))).await {
+        let finished = self.span.inside(pin!(tx.finish_call(&request, depth()))).await;
+        let failure = match finished {
             Ok(CompleteReply::Completed) => {
                 self.span.end("executed");
+                if let Some(end) = tx.sweep_end() {
+                    self.claim.engine.track_sweep(end);
+                }
                 let stored = if request.kept.codec.is_some() { Recorded::Durably } else { Recorded::No };
                 return (returns.answered)(reply, self.answered(false, stored));
             }

@@ -13,7 +13,7 @@ use crate::protocol::{
 };
 use crate::record::{Corrupt, Record};
 
-use super::{Cause, Store, StoreError};
+use super::{Cause, Store, StoreError, SweepEnd};
 
 /// A storage backend with an atomic read-modify-write operation, such as a row lock or compare-and-set.
 ///
@@ -129,6 +129,12 @@ pub trait RecordStore: fmt::Debug + Send + Sync + 'static {
     #[doc(hidden)]
     fn on_call(&self) {}
 
+    /// Implements [`Store::sweep_end`]. Not public API.
+    #[doc(hidden)]
+    fn running_sweep(&self) -> Option<SweepEnd> {
+        None
+    }
+
     /// Like [`update`](Self::update), with a hint about the request that caused it. Not public API.
     #[doc(hidden)]
     fn update_hinted<R: Send>(
@@ -174,6 +180,10 @@ impl<S: RecordStore> Store for S {
 
     fn on_transaction_body(&self) {
         self.on_call();
+    }
+
+    fn sweep_end(&self) -> Option<SweepEnd> {
+        self.running_sweep()
     }
 
     async fn renew(&self, request: &Renew) -> Result<RenewReply, StoreError> {

@@ -11,7 +11,7 @@ use quick_cache::sync::Cache;
 use tokio_util::sync::CancellationToken;
 
 use super::client::timeout_for;
-use super::{Cause, Store, StoreError};
+use super::{Cause, Store, StoreError, SweepEnd};
 use crate::clock::Instant;
 use crate::durability::Durability;
 use crate::identity::Identity;
@@ -291,6 +291,10 @@ impl<S: Store> Store for CachedStore<S> {
 
     fn on_transaction_body(&self) {
         self.store.on_transaction_body();
+    }
+
+    fn sweep_end(&self) -> Option<SweepEnd> {
+        self.store.sweep_end()
     }
 
     fn shard(&self, identity: &Identity) -> u64 {

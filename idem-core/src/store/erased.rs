@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 
-use super::{Cause, Store, StoreError};
+use super::{Cause, Store, StoreError, SweepEnd};
 use crate::durability::Durability;
 use crate::identity::Identity;
 use crate::preflight::Preflight;
@@ -35,6 +35,7 @@ macro_rules! any_store {
             fn has_cached_reply(&self, request: &Claim) -> bool;
             fn peek<'a>(&'a self, request: &'a Claim) -> Option<BoxReply<'a, Option<Replay>>>;
             fn on_transaction_body(&self);
+            fn sweep_end(&self) -> Option<SweepEnd>;
             fn preflight(&self, level: Durability) -> BoxFuture<'_, Result<Preflight, Cause>>;
             fn is_replica(&self) -> BoxReply<'_, bool>;
             $(fn $step<'a>(&'a self, request: &'a $request) -> BoxReply<'a, $reply>;)*
@@ -87,6 +88,10 @@ macro_rules! any_store {
 
             fn on_transaction_body(&self) {
                 Store::on_transaction_body(self);
+            }
+
+            fn sweep_end(&self) -> Option<SweepEnd> {
+                Store::sweep_end(self)
             }
 
             fn preflight(&self, level: Durability) -> BoxFuture<'_, Result<Preflight, Cause>> {

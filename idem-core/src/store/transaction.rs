@@ -5,7 +5,7 @@ use std::future::Future;
 use crate::protocol::locate::Finding;
 use crate::protocol::{Claim, ClaimReply, Complete, CompleteReply};
 
-use super::{Cause, StoreError};
+use super::{Cause, StoreError, SweepEnd};
 
 /// A database transaction in which a side effect and its record commit together.
 ///
@@ -62,6 +62,12 @@ pub trait Transaction<Via>: Send {
     /// Reports that the call has no claim, and will return or wait. No statement is running. Not public API.
     #[doc(hidden)]
     fn leave_call(&mut self, _is_replay: bool) {}
+
+    /// Returns the end of the sweep that the call's commit has started, if any. Not public API.
+    #[doc(hidden)]
+    fn sweep_end(&mut self) -> Option<SweepEnd> {
+        None
+    }
 
     /// Looks up the record of a claim, if possible without locking it. Not public API.
     #[doc(hidden)]

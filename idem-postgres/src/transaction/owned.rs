@@ -9,11 +9,12 @@ pub(crate) mod session;
 mod setup;
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use idem_core::protocol::locate::Finding;
 use idem_core::protocol::{Claim, ClaimReply, Complete, CompleteReply};
-use idem_core::store::{StoreError, Transaction};
+use idem_core::store::{StoreError, SweepEnd, Transaction};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
@@ -35,11 +36,13 @@ pub struct Owned<S: Session> {
     open: Option<Open<S>>,
     /// Whether the claim has found a row, such as an expired one.
     has_found_row: bool,
+    /// The pool's state, if the commit has started a sweep.
+    sweeping: Option<Arc<PoolState>>,
 }
 
 impl<S: Session> Owned<S> {
     pub(crate) fn new(pool: S::Pool) -> Self {
-        Self { pool, open: None, has_found_row: false }
+        Self { pool, open: None, has_found_row: false, sweeping: None }
     }
 
     /// Returns the open transaction, and first begins one if there is none.
@@ -89,6 +92,7 @@ impl<S: Session> Owned<S> {
     async fn end_committed(&mut self, has_record: bool) {
         let Some(open) = self.open.take() else { return };
         let sweep = if has_record { open.pool.sweeper.on_call() } else { None };
+        self.sweeping = sweep.is_some().then(|| Arc::clone(&open.pool));
         if S::COUNTS_TRANSACTIONS || sweep.is_some() {
             open.end(Ending::Committed(sweep));
         } else {
@@ -127,6 +131,10 @@ impl<S: Session> Transaction<S::Via> for Owned<S> {
 
     fn leave_call(&mut self, is_replay: bool) {
         self.end(if is_replay { Ending::Replayed } else { Ending::Unclaimed });
+    }
+
+    fn sweep_end(&mut self) -> Option<SweepEnd> {
+        self.sweeping.take()?.sweeper.sweep_end()
     }
 
     async fn find_call(&mut self, request: &Claim) -> Result<Finding, StoreError> {

@@ -114,3 +114,17 @@ async fn a_call_with_tx_on_a_pool_prompts_a_sweep() {
     call.run_on(&db.pool, async |_, _| Ok::<_, idem::Error>(())).await.unwrap();
     until_left(&db, 0).await;
 }
+
+#[tokio::test]
+async fn a_shutdown_waits_for_the_stores_sweep() {
+    let Some(db) = start(10).await else { return };
+    db.run(
+        "CREATE FUNCTION pause() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(0.05); RETURN OLD; END';
+        CREATE TRIGGER pause BEFORE DELETE ON idem_records FOR EACH ROW EXECUTE FUNCTION pause()",
+    )
+    .await;
+    let engine = engine(&db.pool);
+    ship(&engine, "order").await.unwrap();
+    assert_eq!(engine.shutdown(Duration::from_mins(1)).await, 0);
+    assert_eq!(db.number(EXPIRED).await, 0);
+}

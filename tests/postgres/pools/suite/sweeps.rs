@@ -1,8 +1,11 @@
 //! Calls delete the expired records of their own pool's table, whatever the engine's store is.
 
+use std::pin::pin;
 use std::time::Duration;
 
-use super::{LIMIT, Shop, connect, eventually, is_idle, pay, skip_ahead, url};
+use futures_util::FutureExt as _;
+
+use super::{LIMIT, Shop, connect, engine, eventually, insert, is_idle, pay, skip_ahead, url};
 
 impl Shop {
     fn add_expired(&self, rows: u32) {
@@ -46,4 +49,23 @@ async fn a_sweep_that_fails_harms_no_call() {
     }
     assert_eq!(shop.server.log().unwrap().matches("permission denied for table idem_records").count(), 1);
     assert_eq!(shop.stored(), (150, 151));
+}
+
+#[tokio::test]
+async fn a_shutdown_waits_for_a_running_sweep_within_its_limit() {
+    let Some(shop) = Shop::start(&[]) else { return };
+    shop.add_expired(10);
+    shop.sql(
+        "CREATE SEQUENCE gate;
+        CREATE FUNCTION pause() RETURNS trigger LANGUAGE plpgsql AS $$
+        BEGIN WHILE NOT (SELECT is_called FROM gate) LOOP PERFORM pg_sleep(0.01); END LOOP; RETURN NULL; END $$;
+        CREATE TRIGGER pause BEFORE DELETE ON idem_records EXECUTE FUNCTION pause()",
+    );
+    let (engine, pool) = (engine(), shop.pool(1));
+    engine.operation("pay").key("order").run_on(&pool, async |db, _| insert(db, "order").await).await.unwrap();
+    assert_eq!(engine.shutdown(Duration::from_millis(1)).await, 0);
+    let mut shutdown = pin!(engine.shutdown(LIMIT));
+    assert_eq!(shutdown.as_mut().now_or_never(), None);
+    shop.sql("SELECT nextval('gate')");
+    assert_eq!((shutdown.await, shop.expired()), (0, 0));
 }
