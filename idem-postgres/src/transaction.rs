@@ -81,8 +81,9 @@ const COMPLETE: [&str; 3] = [
         WHERE idem_records.expires_at < clock_timestamp() + interval '1 millisecond'"
     ),
     // Another call has replaced the expired row, so the primary key rejects this one.
-    insert_record!(""),
+    INSERT,
 ];
+const INSERT: &str = insert_record!("");
 
 /// Returns those of the guards `$1` and `$2` that are open.
 const OPEN_GUARDS: &str =

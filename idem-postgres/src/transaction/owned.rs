@@ -22,7 +22,8 @@ use self::open::{Ending, Open};
 use self::pools::PoolState;
 use self::session::Session;
 use super::{
-    COMPLETE, Claimed, LOCKED, NO_TABLE, declare, execute, find_call, guard, insert, lock_call, probe_call, supersede,
+    COMPLETE, Claimed, INSERT, LOCKED, NO_TABLE, declare, execute, find_call, guard, insert, lock_call, probe_call,
+    supersede,
 };
 use crate::adapter::Adapter;
 use crate::error::{PostgresError, SERIALIZATION_FAILURE, sqlstate};
@@ -173,7 +174,7 @@ impl<S: Session> Transaction<S::Via> for Owned<S> {
 
     async fn finish_call(&mut self, request: &Complete, depth: u32) -> Result<CompleteReply, StoreError> {
         // Without a row at the claim, there is no expired one to replace, so the plain insert is enough.
-        let statements = if self.has_found_row { &COMPLETE[..] } else { &COMPLETE[2..] };
+        let statements = if self.has_found_row { &COMPLETE[..] } else { &[INSERT] };
         let reply = insert(self.open(), statements, request, &guard(depth), &guard(depth + 1)).await?;
         if reply == CompleteReply::Completed {
             self.commit(depth).await?;
