@@ -59,8 +59,9 @@ const TIME_LIMIT: Duration = Duration::from_secs(30);
 /// the one that `scenario` receives. With `tx`, start from an empty database.
 ///
 /// Keys, scopes and compared arguments must be the same in each run, including those of nested calls. Results may
-/// contain random IDs and times. The keys of a map in a result count as fields, so they must be the same in each run
-/// too, unless they are UUIDs or start with a digit.
+/// contain random IDs and times. If a step takes an earlier step's ID, stub the service that creates it, so that the ID
+/// is the same in each run. The keys of a map in a result may vary if they contain digits, or have a fixed length of at
+/// least 12 bytes, as IDs do. Other keys count as fields.
 ///
 /// After `scenario` has returned, the check waits up to 30 seconds for running calls, such as detached ones. It ends
 /// once the engine has been idle for 100 ms, so await any task that makes its call later.
@@ -79,8 +80,10 @@ const TIME_LIMIT: Duration = Duration::from_secs(30);
 ///
 /// - A change of the store, its prefix or its schema, or of the label of a downstream or provider key.
 /// - Calls on another engine, and calls that the scenario does not make.
-/// - A variant, an `Option` or a collection that the scenario leaves unused, and values that it does not have, such as
-///   one that no longer fits a narrower integer. Give each argument a different value, or swapping two goes unnoticed.
+/// - A variant that the scenario leaves unused, a field that `skip_serializing_if` omits, and the content of a `None` or
+///   an empty collection.
+/// - Values that the scenario does not have, such as one that no longer fits a narrower integer. Give each argument a
+///   different value, or swapping two goes unnoticed.
 /// - A variant that a call returns instead of the one in its line. Add a call with another key for it.
 /// - A side effect that moves out of an annotated function. If it moves into a new one, the check only cautions you.
 /// - A value that keeps its field but changes its meaning, such as cents that become euros, and a renamed field that a

@@ -33,7 +33,8 @@ pub(super) fn check(file: &File<'_>, calls: &[ObservedCall]) -> Result<(), Failu
     if has_unmatched {
         messages.push(
             "The scenario itself may have changed instead. It must make the same calls in each run, with the same keys \
-             and arguments, and await its tasks. No other test may use its file."
+             and arguments, and await its tasks. If a key or an argument is random, such as an ID that an earlier step \
+             returns, use a stub that returns the same value in each run. No other test may use its file."
                 .into(),
         );
     }
@@ -134,6 +135,13 @@ fn why_changed(reread: &Reread) -> Option<String> {
             "a retry would get a result without the stored value of {lost}. Give a renamed field \
              `#[serde(rename = \"OLD_NAME\", alias = \"NEW_NAME\")]`, and undo any other change. An `alias` alone \
              replays the value, but is reported too, because old code could not read the new name."
+        ));
+    }
+    if let Some(vanished) = fields::vanished(reread) {
+        return Some(format!(
+            "a replay no longer has {vanished}, which is null here, but may have a value in real records. Give a \
+             renamed field `#[serde(rename = \"OLD_NAME\", alias = \"NEW_NAME\")]`, and restore a removed one. If it \
+             has only gained `skip_serializing_if`, delete the line, and give the field a value in the scenario."
         ));
     }
     let changed = fields::other_variant(reread)?;

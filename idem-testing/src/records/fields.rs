@@ -11,6 +11,8 @@ use serde_json::Value;
 const ELEMENT: &str = "[]";
 
 type Path = Vec<String>;
+/// A segment of a path, with its index.
+type Name<'a> = (usize, &'a String);
 
 /// The values at each path of a result. Arrays and objects are empty, because their contents have longer paths.
 #[derive(Default)]
@@ -40,6 +42,10 @@ impl Fields {
         self.0.get(path).into_iter().flatten().filter(|value| !value.is_null())
     }
 
+    fn names(&self) -> impl Iterator<Item = Name<'_>> {
+        self.0.keys().filter_map(|path| path.iter().enumerate().next_back())
+    }
+
     fn texts_at(&self, path: &[String]) -> BTreeSet<&str> {
         self.at(path).filter_map(Value::as_str).collect()
     }
@@ -49,6 +55,12 @@ impl Fields {
 pub(super) fn lost(Reread { input, outputs: [output, _] }: &Reread) -> Option<String> {
     let (stored, replayed) = (Fields::of(input), Fields::of(output));
     describe(stored.0.keys().filter(|path| replayed.at(path).count() < stored.at(path).count()))
+}
+
+/// Describes the fields that are null in the stored result, and absent from its replay.
+pub(super) fn vanished(Reread { input, outputs: [output, _] }: &Reread) -> Option<String> {
+    let (stored, replayed) = (Fields::of(input), Fields::of(output));
+    describe(stored.0.keys().filter(|path| !replayed.0.contains_key(*path)))
 }
 
 /// Describes the fields whose unit variant is replayed as another, as a renamed one is with `#[serde(other)]`.
@@ -69,16 +81,32 @@ pub(super) fn other_variant(Reread { input, outputs }: &Reread) -> Option<String
 
 /// Describes the fields of `today` that none of the `recorded` results has with the same JSON type.
 pub(super) fn gained<'a>(today: &str, recorded: impl Iterator<Item = &'a str>) -> Option<String> {
-    let shape = |json: &str| {
+    let (today, recorded) = (Fields::of(today), recorded.map(Fields::of).collect::<Vec<_>>());
+    let replaced = replaced_keys(&today.names().collect(), &recorded.iter().flat_map(Fields::names).collect());
+    let shape = |fields: &Fields| {
         let mut shape = HashSet::new();
-        for (path, values) in Fields::of(json).0 {
-            let path: Path = path.into_iter().map(|name| if is_id(&name) { "*".into() } else { name }).collect();
+        for (path, values) in &fields.0 {
+            let segment =
+                |name: Name<'_>| if is_id(name.1) || replaced.contains(&name) { "*".into() } else { name.1.clone() };
+            let path: Path = path.iter().enumerate().map(segment).collect();
             shape.extend(values.iter().map(|value| (path.clone(), discriminant(value))));
         }
         shape
     };
-    let known: HashSet<_> = recorded.flat_map(shape).collect();
-    describe(shape(today).difference(&known).map(|(path, _)| path))
+    let known: HashSet<_> = recorded.iter().flat_map(shape).collect();
+    describe(shape(&today).difference(&known).map(|(path, _)| path))
+}
+
+/// Returns the names that only one side has, if the other side has a similar one in their place.
+///
+/// The recorded names have survived their replay, so these are no renamed fields, but a map's keys, such as `ch_123`.
+/// The IDs of one generator contain a counter, or are long and of one length.
+fn replaced_keys<'a>(today: &HashSet<Name<'a>>, recorded: &HashSet<Name<'a>>) -> HashSet<Name<'a>> {
+    let has_digit = |name: &str| name.contains(|c: char| c.is_ascii_digit());
+    let are_ids =
+        |new: &str, old: &str| (has_digit(new) && has_digit(old)) || (new.len() == old.len() && new.len() >= 12);
+    let pairs = today.difference(recorded).flat_map(|new| recorded.difference(today).map(move |old| [*new, *old]));
+    pairs.filter(|[new, old]| new.0 == old.0 && are_ids(new.1, old.1)).flatten().collect()
 }
 
 /// Describes the fields that have one JSON type in `recorded` and another in `today`.

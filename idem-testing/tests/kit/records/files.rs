@@ -171,3 +171,16 @@ async fn a_line_that_two_runs_add_at_once_is_written_once() {
     let _ = tokio::join!(repository.check(true, paying(&[1])), repository.check(true, paying(&[1])));
     assert_eq!(repository.text(), recorded(&[1]).await.text());
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_argument_that_varies_between_runs_is_told_to_come_from_a_stub() {
+    let shipping = |charge: &'static str| {
+        async move |engine: &Engine| {
+            let call = engine.operation("ship").key("order").fingerprint(&charge);
+            call.run(async |_| Ok::<_, Error>(())).await.unwrap();
+        }
+    };
+    let repository = Repository::new();
+    repository.check(true, shipping("ch_1")).await.unwrap_err();
+    assert_fails(repository.check(false, shipping("ch_2")).await, "use a stub that returns the same value");
+}

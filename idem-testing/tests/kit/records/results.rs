@@ -103,6 +103,70 @@ async fn a_field_that_a_replay_loses_fails() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_renamed_or_removed_option_fails_although_the_scenario_leaves_it_empty() {
+    let old = returning!(
+        Receipt { id: 1, tip: None },
+        struct Receipt {
+            id: u64,
+            tip: Option<u32>,
+        }
+    );
+    let renamed = returning!(
+        Receipt { id: 1, fee: None },
+        struct Receipt {
+            id: u64,
+            fee: Option<u32>,
+        }
+    );
+    let removed = returning!(
+        Receipt { id: 1 },
+        struct Receipt {
+            id: u64,
+        }
+    );
+    for changed in [renamed, removed] {
+        assert_breaks(old, changed, Retry::Replays, &["no longer has the field `tip`", "#[serde(rename"]).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn random_keys_of_a_map_need_no_new_lines_but_a_field_of_its_values_does() {
+    fn charges<T>(value: impl Fn() -> T) -> BTreeMap<String, T> {
+        let letters = format!("{:020}", unique()).bytes().map(|digit| char::from(digit + 17)).collect::<String>();
+        [format!("ch_{}", u128::from(unique()).pow(5)), format!("cus_{letters}")].map(|key| (key, value())).into()
+    }
+    let old = returning!(
+        Receipt { charges: charges(|| Charge { line1: 1 }) },
+        struct Receipt {
+            charges: BTreeMap<String, Charge>,
+        },
+        struct Charge {
+            line1: u8,
+        }
+    );
+    let new = returning!(
+        Receipt { charges: charges(|| Charge { line1: 1, line2: None }) },
+        struct Receipt {
+            charges: BTreeMap<String, Charge>,
+        },
+        struct Charge {
+            line1: u8,
+            line2: Option<u8>,
+        }
+    );
+    let repository = Repository::of(old).await;
+    repository.run(false, old).await.unwrap();
+    assert_fails(repository.run(false, new).await, "not recorded yet: the field `charges.*.line2` of `pay`");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_short_name_is_no_id_although_it_replaces_one_of_the_same_length() {
+    let keyed_old = returning!(BTreeMap<String, u8> = [("total".to_owned(), 1)].into());
+    let keyed_new = returning!(BTreeMap<String, u8> = [("cents".to_owned(), 1)].into());
+    assert_fails(Repository::of(keyed_old).await.run(false, keyed_new).await, "not recorded yet: the field `cents`");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_field_that_only_some_elements_lose_fails() {
     let old = returning!(
         Receipt { lines: vec![Line { tax: Some(1), gift: false }, Line { tax: Some(2), gift: true }] },
@@ -181,7 +245,7 @@ async fn compatible_results_pass() {
             id: u128,
         }
     );
-    assert_both_replay(receipt(), optional).await;
+    assert_replays(receipt(), optional).await;
     let aliased = returning!(
         Receipt { id: 1, bonus: Some(5) },
         struct Receipt {
