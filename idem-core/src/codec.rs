@@ -278,7 +278,7 @@ pub enum EncodeError {
     #[error("JSON map keys must serialize as strings")]
     KeyNotText,
     /// The payload is larger than allowed.
-    #[error("the payload is larger than {max} bytes")]
+    #[error("the payload is larger than {max} bytes; raise `max_result`, unless that is the store's own limit")]
     TooLarge {
         /// The largest payload allowed.
         max: usize,

@@ -6,7 +6,7 @@ use crate::support::measured::Measured;
 use crate::support::watched::{Fault, Watched, inject};
 use futures_util::future::join_all;
 use idem_core::metrics::{CONFLICTS, UNPROTECTED, UNRECORDED};
-use idem_core::{Call, Engine, Error, ErrorKind, OnConflict, OnOutage, OnUnrecorded, Outcome, Policy};
+use idem_core::{Call, Codec, Engine, Error, ErrorKind, OnConflict, OnOutage, OnUnrecorded, Outcome, Policy};
 use metrics_util::debugging::DebuggingRecorder;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -244,4 +244,16 @@ async fn idem_error() -> Error {
     let engine = Engine::in_memory();
     let call = engine.operation("x").key(&None::<u8>).fingerprint(&());
     call.run(async |_| Ok::<u32, Error>(1)).await.expect_err("no key")
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_errors_of_bytes_that_json_inflates_name_the_limit() {
+    let bytes = vec![200_u8; 400_000];
+    let reason = Codec::Json.encode(&bytes, Policy::new().get_max_result()).expect_err("too large");
+    let engine = Engine::in_memory();
+    let call = async || engine.operation("job").key("key").run(async |_| Ok::<_, Error>(bytes.clone())).await;
+    call().await.expect("the value");
+    for message in [reason.to_string(), call().await.expect_err("not stored").to_string()] {
+        assert!(message.contains("`max_result`"), "{message}");
+    }
 }
