@@ -3,7 +3,7 @@
 mod entries;
 
 use std::fmt;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use self::entries::Entries;
@@ -21,10 +21,11 @@ use super::{Cause, RecordStore, StoreError};
 
 /// An in-memory [`Store`](crate::Store) for tests and for deduplication within one process.
 ///
-/// Leases and retention follow tokio's clock, so tests can pause and advance time.
-#[derive(Default)]
+/// Leases and retention follow tokio's clock, so tests can pause and advance time. Clones share their records, so
+/// several engines can use one store.
+#[derive(Clone, Default)]
 pub struct MemoryStore {
-    entries: Mutex<Entries>,
+    entries: Arc<Mutex<Entries>>,
 }
 
 impl MemoryStore {
@@ -58,7 +59,7 @@ impl MemoryStore {
     #[track_caller]
     pub fn bounded(capacity: usize) -> Self {
         assert!(capacity > 0, "the capacity of a MemoryStore must be at least 1");
-        Self { entries: Mutex::new(Entries::bounded(capacity)) }
+        Self { entries: Arc::new(Mutex::new(Entries::bounded(capacity))) }
     }
 
     fn lock(&self) -> MutexGuard<'_, Entries> {

@@ -5,15 +5,14 @@ mod telemetry;
 use std::cell::Cell;
 use std::future::pending;
 use std::num::NonZeroU32;
-use std::sync::Arc;
 use std::time::Duration;
 
 use idem_core::metrics::{CONFLICTS, UNKNOWN_OUTCOMES};
 use idem_core::protocol::{
     Amend, AmendReply, Claim, ClaimReply, Complete, CompleteReply, Expected, InspectReply, List, Page, Reading,
-    Release, ReleaseReply, Renew, RenewReply, Resolve, ResolveReply, Status, Step, Stored,
+    Release, ReleaseReply, Renew, RenewReply, Resolve, ResolveReply, Status,
 };
-use idem_core::store::{RecordStore, StoreError};
+use idem_core::store::StoreError;
 use idem_core::{
     CachedStore, Call, Engine, Error, ErrorKind, Fallback, Fence, Identity, Key, MemoryStore, OnConflict, Policy, Store,
 };
@@ -268,7 +267,7 @@ async fn a_process_without_the_option_that_finds_the_crash_only_lengthens_the_wa
 
 #[tokio::test(start_paused = true)]
 async fn the_wait_applies_behind_a_cache_and_in_a_fallback_store() {
-    let old = Shared::default();
+    let old = MemoryStore::new();
     let cached = Engine::new(CachedStore::new(old.clone(), 1 << 20, WAIT * 2));
     let moved = Engine::builder(MemoryStore::new()).fallback(Fallback::new().store(old)).build().unwrap();
     let provider = Provider { finds: Some(1), ..Provider::default() };
@@ -311,24 +310,6 @@ async fn a_delay_above_one_day_is_rejected() {
     assert!(format!("{error:?}").contains("`recover_after` must be at most one day"), "{error:?}");
     assert_eq!(provider.counts(), (0, 0));
     assert_eq!(provider.call(call(&engine(Policy::new())), day, async { Ok(2) }).await, Ok(2));
-}
-
-/// A store that two engines share.
-#[derive(Debug, Clone, Default)]
-struct Shared(Arc<MemoryStore>);
-
-impl RecordStore for Shared {
-    async fn update<R: Send>(
-        &self,
-        identity: &Identity,
-        decide: impl Fn(Option<Stored<'_>>) -> Step<R> + Send + Sync,
-    ) -> Result<R, StoreError> {
-        self.0.update(identity, decide).await
-    }
-
-    async fn page(&self, request: &List) -> Result<Page, StoreError> {
-        self.0.page(request).await
-    }
 }
 
 /// A custom store that was written before `Claim::recover_after` existed.

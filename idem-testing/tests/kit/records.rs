@@ -26,13 +26,10 @@ mod service;
 use std::cell::Cell;
 use std::fs;
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use futures_util::future::LocalBoxFuture;
-use idem::store::protocol::{List, Page, Step, Stored};
-use idem::store::{RecordStore, StoreError};
 use idem::testing::{Failure, check_records_adding};
-use idem::{Engine, EngineBuilder, Error, ErrorKind, Identity, MemoryStore, with_engine};
+use idem::{Engine, EngineBuilder, Error, ErrorKind, MemoryStore, with_engine};
 use tempfile::TempDir;
 
 use crate::bank::assert_fails;
@@ -126,26 +123,9 @@ enum Retry {
     Fails(ErrorKind),
 }
 
-#[derive(Debug, Clone, Default)]
-struct SharedStore(Arc<MemoryStore>);
-
-impl RecordStore for SharedStore {
-    async fn update<R: Send>(
-        &self,
-        identity: &Identity,
-        decide: impl Fn(Option<Stored<'_>>) -> Step<R> + Send + Sync,
-    ) -> Result<R, StoreError> {
-        self.0.update(identity, decide).await
-    }
-
-    async fn page(&self, request: &List) -> Result<Page, StoreError> {
-        self.0.page(request).await
-    }
-}
-
 /// Makes the call of `old`, and retries it with `new` on the same store.
 async fn retry(old: Program, new: Program) -> Retry {
-    let store = SharedStore::default();
+    let store = MemoryStore::new();
     let run = async |program: Program| {
         RUNS.set(0);
         with_engine((program.configure)(Engine::builder(store.clone())).build().unwrap(), (program.call)()).await

@@ -9,7 +9,7 @@ use idem::{Codec, Engine, Error, Fallback, Policy, idempotent};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
-use super::{ADDED, Repository, SharedStore};
+use super::{ADDED, Repository};
 use crate::bank::assert_fails;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -70,7 +70,7 @@ async fn a_record_from_an_earlier_run_fails_in_any_state() {
         let _ = call.run(async |_| succeeds.then_some(()).ok_or(None::<Error>)).await;
     };
     for (cents, succeeds) in [(5, true), (9, true), (5, false)] {
-        let store = SharedStore::default();
+        let store = idem::MemoryStore::new();
         call(&Engine::new(store.clone()), cents, succeeds).await;
         let repository = Repository::new();
         let checked = check_records_adding(

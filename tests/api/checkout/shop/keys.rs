@@ -2,11 +2,10 @@
 //! answered with a failure, however long a request stays pending, and whatever the store and the operator get wrong.
 
 use std::marker::PhantomData;
-use std::sync::Arc;
 
 use idem::admin::InspectReply;
-use idem::store::protocol::{List, Page, Step, Stored, Write};
-use idem::store::{RecordStore, StoreError};
+use idem::store::RecordStore as _;
+use idem::store::protocol::{Step, Stored, Write};
 use idem::{Engine, Identity, MemoryStore};
 use tokio::time::sleep;
 
@@ -36,40 +35,20 @@ pub(super) enum Event {
     LoseEverything,
 }
 
-/// A store whose records the test can change behind the engine's back.
-#[derive(Debug, Clone, Default)]
-struct Exposed(Arc<MemoryStore>);
-
-impl RecordStore for Exposed {
-    async fn update<R: Send>(
-        &self,
-        identity: &Identity,
-        decide: impl Fn(Option<Stored<'_>>) -> Step<R> + Send + Sync,
-    ) -> Result<R, StoreError> {
-        self.0.update(identity, decide).await
-    }
-
-    async fn page(&self, request: &List) -> Result<Page, StoreError> {
-        self.0.page(request).await
-    }
-}
-
-impl Exposed {
-    /// Applies the write that `change` derives from the record's TTL, if the record exists.
-    async fn change(&self, identity: &Identity, change: impl Fn(u64) -> Write + Send + Sync) {
-        let decide = |stored: Option<Stored<'_>>| {
-            let ttl = stored.and_then(|stored| stored.left);
-            Step { reply: (), write: ttl.map_or(Write::Nothing, &change) }
-        };
-        self.update(identity, decide).await.expect("a reply");
-    }
+/// Applies the write that `change` derives from the record's TTL, if the record exists.
+async fn change_record(store: &MemoryStore, identity: &Identity, change: impl Fn(u64) -> Write + Send + Sync) {
+    let decide = |stored: Option<Stored<'_>>| {
+        let ttl = stored.and_then(|stored| stored.left);
+        Step { reply: (), write: ttl.map_or(Write::Nothing, &change) }
+    };
+    store.update(identity, decide).await.expect("a reply");
 }
 
 /// A shop with one open return. No failed request completes here, so a second refund breaks the guarantee.
 pub(super) struct Keys<R> {
     recipe: PhantomData<R>,
     world: Refunds,
-    store: Exposed,
+    store: MemoryStore,
 }
 
 impl<R: Recipe> World for Keys<R> {
@@ -92,7 +71,7 @@ impl<R: Recipe> World for Keys<R> {
     }
 
     async fn new() -> Self {
-        let store = Exposed::default();
+        let store = MemoryStore::new();
         let mut world = Refunds::new().await;
         world.engine = Engine::new(store.clone());
         let row = Return { payment: world.payment.clone(), number: 1, cents: CENTS };
@@ -108,7 +87,7 @@ impl<R: Recipe> World for Keys<R> {
                 self.run_job(fault).await;
             }
             Event::JobAfterClockJump => {
-                self.store.change(&refund, |ttl| Write::Extend { life: ttl - 600_000 }).await;
+                change_record(&self.store, &refund, |ttl| Write::Extend { life: ttl - 600_000 }).await;
                 self.run_job(None).await;
             }
             Event::PendingSucceeds => self.end_pending_requests(true),
@@ -118,10 +97,10 @@ impl<R: Recipe> World for Keys<R> {
                     self.world.engine.resolve(&refund, known.fence).rejected().await.expect("a reply");
                 }
             }
-            Event::LoseMark => self.store.change(&self.mark(), |_| Write::Delete).await,
-            Event::LoseCounter => self.store.change(&self.counter(), |_| Write::Delete).await,
+            Event::LoseMark => change_record(&self.store, &self.mark(), |_| Write::Delete).await,
+            Event::LoseCounter => change_record(&self.store, &self.counter(), |_| Write::Delete).await,
             Event::LoseEverything => {
-                self.store = Exposed::default();
+                self.store = MemoryStore::new();
                 self.world.engine = Engine::new(self.store.clone());
             }
         }

@@ -4,9 +4,7 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
-use idem::store::protocol::{List, Page, Step, Stored};
-use idem::store::{RecordStore, StoreError};
-use idem::{Engine, Identity, MemoryStore};
+use idem::{Engine, MemoryStore};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -38,7 +36,7 @@ pub(super) fn steady(schedule: Schedule, replicas: usize, length: Duration) -> D
 
 /// Runs the job on three replicas, each with its own engine and exporter, and replaces them during a run.
 pub(super) fn rolling_deploy(schedule: Schedule, length: Duration) -> Day {
-    let store = Shared::default();
+    let store = MemoryStore::new();
     let mut processes = Vec::new();
     paused_runtime().block_on(async {
         let mut replicas: Vec<_> = (0..3).map(|_| Replica::start(&store, 0)).collect();
@@ -79,7 +77,7 @@ struct Replica {
 }
 
 impl Replica {
-    fn start(store: &Shared, minute: u32) -> Self {
+    fn start(store: &MemoryStore, minute: u32) -> Self {
         Self {
             engine: Engine::new(store.clone()),
             exporter: Arc::new(Exporter::new()),
@@ -103,23 +101,5 @@ impl Replica {
         self.engine.shutdown(GRACE + Duration::from_secs(5)).await;
         self.exporter.assert_no_faults();
         self.scrapes
-    }
-}
-
-/// A store for several engines.
-#[derive(Debug, Clone, Default)]
-struct Shared(Arc<MemoryStore>);
-
-impl RecordStore for Shared {
-    async fn update<R: Send>(
-        &self,
-        identity: &Identity,
-        decide: impl Fn(Option<Stored<'_>>) -> Step<R> + Send + Sync,
-    ) -> Result<R, StoreError> {
-        self.0.update(identity, decide).await
-    }
-
-    async fn page(&self, request: &List) -> Result<Page, StoreError> {
-        self.0.page(request).await
     }
 }
