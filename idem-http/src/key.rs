@@ -42,7 +42,8 @@ impl ClientKey {
     /// Returns the key's text, or `None` if the request had no key.
     ///
     /// idem cannot tell that a client has chosen this text, so pass the `ClientKey` itself to an annotated function.
-    /// **If the text becomes a key without a scope, anyone who knows or guesses it can get its result.**
+    /// **If the text becomes a key without a scope, anyone who knows or guesses it can get its result.** An inner
+    /// call that takes this text as its key therefore needs the user's scope too.
     #[doc(alias("as_str", "to_string", "into_inner"))]
     #[must_use]
     pub fn shared(self) -> Option<String> {

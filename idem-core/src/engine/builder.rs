@@ -136,7 +136,8 @@ impl EngineBuilder {
     /// | A grant that its caller has left unread | 2 | If too little of its lease remains, a task claims again |
     ///
     /// Requests that may carry a large result get an extra second per 10 MB beyond the first MiB, up to 10 s. Because a
-    /// claim may return a stored result, its allowance is based on [`Policy::max_result`].
+    /// claim may return a stored result, its allowance is based on [`Policy::max_result`]. That covers one request, so
+    /// on a slow link to Redis, a batch of large replays can exceed the timeout unless you limit its size.
     pub fn store_timeout(mut self, timeout: Duration) -> Self {
         self.store_timeout = Some(timeout);
         self
