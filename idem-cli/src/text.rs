@@ -17,6 +17,10 @@ pub(crate) fn escape_lines(text: &str) -> String {
 
 /// Returns equivalent JSON on one line, without unprintable characters.
 pub(crate) fn escape_json(json: &str) -> String {
+    // Without an early exit, the compiler checks many bytes at once.
+    if json.bytes().fold(true, |is_plain, byte| is_plain & matches!(byte, b' '..=b'~')) {
+        return json.to_owned();
+    }
     let mut escaped = String::with_capacity(json.len());
     for c in json.chars() {
         match c {
