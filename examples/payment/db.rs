@@ -1,5 +1,7 @@
 //! The queries on the tables of `schema.sql`.
 
+use std::time::Duration;
+
 use sqlx::PgConnection;
 
 use super::service::{PayError, Payments};
@@ -13,8 +15,7 @@ pub(super) struct Order {
 pub(super) struct Pending {
     pub(super) id: i64,
     pub(super) order: String,
-    /// The row's age in whole days.
-    pub(super) days: i32,
+    pub(super) age: Duration,
 }
 
 impl Payments {
@@ -69,9 +70,10 @@ impl Payments {
                 SELECT id FROM pending WHERE due_at <= now()
                 ORDER BY due_at LIMIT 1 FOR UPDATE SKIP LOCKED
             )
-            RETURNING id, order_id, extract(day FROM now() - created_at)::int";
+            RETURNING id, order_id, extract(epoch FROM now() - created_at)::float8";
         let row = sqlx::query_as(sql).fetch_optional(&self.db).await?;
-        Ok(row.map(|(id, order, days)| Pending { id, order, days }))
+        let age = |seconds| Duration::try_from_secs_f64(seconds).unwrap_or_default();
+        Ok(row.map(|(id, order, seconds)| Pending { id, order, age: age(seconds) }))
     }
 
     /// Deletes only this row, because the order's other rows belong to other tries.

@@ -2,10 +2,16 @@
 
 use std::time::Duration;
 
+use idem::admin::{Expected, InspectReply, Key};
+use idem::{Engine, Identity};
 use tokio::time::{sleep, timeout};
 
 use super::db::Pending;
 use super::service::{PayError, Payments};
+
+/// How long after its pending row a charge can still appear at the provider. It must
+/// exceed the `recover_after` of `charge` plus the lease, which is 30 seconds by default.
+const LATEST_CHARGE: Duration = Duration::from_mins(6);
 
 impl Payments {
     /// Spawn this at startup, in any number of processes.
@@ -26,16 +32,28 @@ impl Payments {
     }
 
     async fn finish(&self, row: &Pending) -> Result<(), PayError> {
-        if row.days >= 29 {
-            tracing::error!(row.order, "the payment needs an operator");
-            return Ok(());
-        }
         match timeout(Duration::from_secs(30), self.pay(&row.order, None)).await {
-            Ok(Ok(_) | Err(PayError::NoCard | PayError::AlreadyPaid)) => {
+            // If the store has lost the charge's record, nothing else waits for it.
+            Ok(Err(PayError::NoCard)) if row.age < LATEST_CHARGE => {}
+            Ok(Err(PayError::NoCard)) => {
+                self.allow_another_total(&row.order).await?;
                 self.delete_pending(row.id).await?;
             }
+            Ok(Ok(_) | Err(PayError::AlreadyPaid)) => self.delete_pending(row.id).await?,
             Ok(Err(error)) => tracing::warn!(row.order, ?error, "the payment failed"),
             Err(_) => tracing::warn!(row.order, "the payment timed out"),
+        }
+        Ok(())
+    }
+
+    /// After a crash or a timeout, `charge` accepts only the same total, even if nothing
+    /// was charged. This frees its key, unless another try has begun or charged.
+    async fn allow_another_total(&self, order: &str) -> Result<(), PayError> {
+        let key = Key::of(order).expect("`pay` has accepted this key");
+        let identity = Identity::new("payments.charge", None, &key);
+        let engine = Engine::current();
+        if let InspectReply::Known(known) = engine.inspect(&identity).await? {
+            engine.amend(&identity, Expected::Released(known.fence)).forget().await?;
         }
         Ok(())
     }

@@ -10,6 +10,7 @@
 
 mod db;
 mod job;
+mod lookup;
 mod pay;
 mod service;
 mod stubs;
@@ -32,7 +33,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let engine = Engine::new(PostgresStore::new(&db));
     engine.ready().await?;
     idem::install(engine.clone())?;
-    let payments = Payments { db, provider: Provider, mailer: Mailer::default() };
+    let payments =
+        Payments { db, provider: Provider::default(), mailer: Mailer::default() };
     let job = tokio::spawn(payments.clone().run_job());
 
     let result = shop(&payments).await;
@@ -89,7 +91,8 @@ async fn scratch_database() -> Result<PgPool, Box<dyn Error>> {
 #[tokio::test]
 async fn retries_survive_a_deploy() -> Result<(), Box<dyn Error>> {
     let db = scratch_database().await?;
-    let payments = Payments { db, provider: Provider, mailer: Mailer::default() };
+    let payments =
+        Payments { db, provider: Provider::default(), mailer: Mailer::default() };
     let scenario = async |_: &Engine| {
         payments.pay("order-1", Some("visa")).await.unwrap();
     };

@@ -42,7 +42,10 @@ impl Payments {
             error,
             PayError::Declined | PayError::Unreachable
                 | PayError::AlreadyPaid | PayError::NoCard
+                | PayError::Unconfirmed(_)
         ),
+        recover = self.find_charge(order, row.cents),
+        recover_after = "5m",
     )]
     async fn charge(
         &self,
@@ -52,6 +55,10 @@ impl Payments {
     ) -> Result<String, PayError> {
         if row.paid {
             return Err(PayError::AlreadyPaid);
+        }
+        // This finds an earlier charge even if the store has lost its record.
+        if let Some(receipt) = self.find_charge(order, row.cents).await? {
+            return Ok(receipt);
         }
         let card = card.ok_or(PayError::NoCard)?;
         let reference = self.reference(order);

@@ -20,6 +20,8 @@ pub(crate) enum PayError {
     Unreachable,
     #[error("the provider failed or timed out")]
     Provider,
+    #[error("cannot confirm an earlier charge: {0}")]
+    Unconfirmed(&'static str),
     #[error("the order is already paid")]
     AlreadyPaid,
     #[error("the order has no recorded charge")]

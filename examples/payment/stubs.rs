@@ -1,12 +1,35 @@
 //! Stand-ins for the clients of your provider and your mail server.
 
-use std::sync::Arc;
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 
 use super::service::PayError;
 
 #[derive(Clone)]
-pub(crate) struct Provider;
+pub(crate) struct Charge {
+    pub(crate) receipt: String,
+    pub(crate) cents: i64,
+    pub(crate) status: Status,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+#[allow(dead_code, reason = "this stand-in's charges always succeed")]
+pub(crate) enum Status {
+    /// The money has moved, even if a part of it was refunded.
+    Succeeded,
+    /// The charge was declined or cancelled, and can no longer succeed.
+    Failed,
+    /// The whole amount was refunded.
+    Refunded,
+    /// Any other status.
+    Pending,
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct Provider {
+    charges: Arc<Mutex<HashMap<String, Vec<Charge>>>>,
+}
 
 #[expect(clippy::unused_async, reason = "a real client sends a request")]
 impl Provider {
@@ -18,13 +41,22 @@ impl Provider {
         cents: i64,
     ) -> Result<String, PayError> {
         match card {
-            "expired" => Err(PayError::Declined),
-            "offline" => Err(PayError::Unreachable),
-            _ => {
-                println!("  the provider charges {cents} cents for {reference}");
-                Ok(format!("receipt for {reference}"))
-            }
+            "expired" => return Err(PayError::Declined),
+            "offline" => return Err(PayError::Unreachable),
+            _ => println!("  the provider charges {cents} cents for {reference}"),
         }
+        let receipt = format!("receipt for {reference}");
+        let charge =
+            Charge { receipt: receipt.clone(), cents, status: Status::Succeeded };
+        let mut charges = self.charges.lock().expect("no holder panics");
+        charges.entry(reference.to_owned()).or_default().push(charge);
+        Ok(receipt)
+    }
+
+    /// Returns every charge with this reference, in any status and of any age.
+    pub(crate) async fn charges(&self, reference: &str) -> Result<Vec<Charge>, PayError> {
+        let charges = self.charges.lock().expect("no holder panics");
+        Ok(charges.get(reference).cloned().unwrap_or_default())
     }
 }
 

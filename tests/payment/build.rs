@@ -5,37 +5,46 @@ use std::fmt::Write as _;
 use std::path::Path;
 use std::{env, fs};
 
+const EXAMPLE: &str = "../../examples/payment";
 const MODULES: [&str; 4] = ["db", "job", "pay", "service"];
 const SCHEMA: &str = "schema.sql";
 
-/// Each variant, and the headings of the sections that have its diffs.
-const VARIANTS: [(&str, &[&str]); 5] = [
-    ("plain", &[]),
-    ("recovering", &["Blocked charges"]),
-    ("tenants", &["Tenants"]),
-    ("recovering_tenants", &["Blocked charges", "Tenants"]),
-    ("without_tx", &["Orders in another database"]),
-];
+/// The mistake that the tests must find: `charge` has `recover`, but its body does not ask the provider.
+const ONLY_RECOVER: &str = "pay.rs
+-        if let Some(receipt) = self.find_charge(order, row.cents).await? {
+-            return Ok(receipt);
+-        }
+";
 
 fn main() {
-    let page = read("README.md");
-    for (variant, headings) in VARIANTS {
-        let names = MODULES.iter().map(|module| format!("{module}.rs")).chain([SCHEMA.to_owned()]);
-        let mut files: BTreeMap<_, _> = names.map(|name| (name.clone(), read(&name))).collect();
-        for hunk in headings.iter().flat_map(|heading| hunks(&page, heading)) {
-            apply(hunk, &mut files);
-        }
-        let mut code = format!("pub(crate) const SCHEMA: &str = {:?};\n", files[SCHEMA]);
-        for module in MODULES {
-            writeln!(code, "pub(crate) mod {module} {{\n{}}}", files[&format!("{module}.rs")]).expect("a string");
-        }
-        let directory = env::var_os("OUT_DIR").expect("cargo sets it");
-        fs::write(Path::new(&directory).join(format!("{variant}.rs")), code).expect("a writable directory");
-    }
+    let page = read(EXAMPLE, "README.md");
+    let with_lookup = [&MODULES[..], &["lookup"]].concat();
+    write("plain", EXAMPLE, &with_lookup, []);
+    write("tenants", EXAMPLE, &with_lookup, hunks(&page, "Tenants"));
+    write("without_tx", EXAMPLE, &with_lookup, hunks(&page, "Orders in another database"));
+    write("without_lookup", EXAMPLE, &MODULES, hunks(&page, "A provider without a lookup"));
+    write("only_recover", EXAMPLE, &with_lookup, [ONLY_RECOVER]);
+    // The example's files at commit b586ce17, unchanged.
+    write("previous", "0.3.0", &MODULES, []);
 }
 
-fn read(file: &str) -> String {
-    let path = format!("../../examples/payment/{file}");
+/// Writes the schema and the `modules` in `source` as one file, after applying `hunks`.
+fn write<'a>(variant: &str, source: &str, modules: &[&str], hunks: impl IntoIterator<Item = &'a str>) {
+    let names = modules.iter().map(|module| format!("{module}.rs")).chain([SCHEMA.to_owned()]);
+    let mut files: BTreeMap<_, _> = names.map(|name| (name.clone(), read(source, &name))).collect();
+    for hunk in hunks {
+        apply(hunk, &mut files);
+    }
+    let mut code = format!("pub(crate) const SCHEMA: &str = {:?};\n", files[SCHEMA]);
+    for module in modules {
+        writeln!(code, "pub(crate) mod {module} {{\n{}}}", files[&format!("{module}.rs")]).expect("a string");
+    }
+    let directory = env::var_os("OUT_DIR").expect("cargo sets it");
+    fs::write(Path::new(&directory).join(format!("{variant}.rs")), code).expect("a writable directory");
+}
+
+fn read(directory: &str, file: &str) -> String {
+    let path = format!("{directory}/{file}");
     println!("cargo::rerun-if-changed={path}");
     fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"))
 }

@@ -16,8 +16,8 @@ pub(crate) enum Step {
     Test,
     /// The tests and doctests of the whole workspace with all features, except for those that have their own step
     Workspace,
-    /// The manual's payments, through every sequence of four failures of their provider, and README's payment with
-    /// killed workers
+    /// The manual's payments, through every sequence of four failures of their provider, and the payment example
+    /// with killed workers
     Payments,
     /// The default seeds of the engine's simulation, and its scoreboard
     Workloads,

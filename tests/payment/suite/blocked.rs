@@ -1,54 +1,48 @@
-//! Charges with an unknown outcome, which an operator or `recover` settles.
+//! Charges with an unknown outcome, which `recover` settles.
 
+use std::assert_matches;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Instant;
 
 use idem::ErrorKind;
 
+use crate::clients::Status;
 use crate::plain::service::PayError;
-use crate::recovering;
-use crate::shop::{Shop, kind, only_charged, paid, untouched};
+use crate::shop::{CENTS, Shop, kind, only_charged, paid, untouched};
 
 #[tokio::test]
-async fn the_job_does_the_rest_after_an_operator_has_resolved_a_charge() {
+async fn a_request_that_the_provider_processes_late_is_not_repeated() {
     let Some(shop) = Shop::start().await else { return };
-    for (order, card) in [("a", "lost"), ("b", "dropped")] {
-        assert!(matches!(shop.pay(order, card).await, Err(PayError::Provider)));
-        assert_eq!(kind(shop.pay(order, "visa").await), ErrorKind::UnknownOutcome);
-    }
-    shop.job_after("1 minute").await;
-    assert_eq!((shop.books("a").await, shop.pending().await.len()), (only_charged(), 4));
+    assert_matches!(shop.pay("a", "dropped").await, Err(PayError::Provider));
+    shop.job_after("4 minutes").await;
+    assert_eq!(kind(shop.pay("a", "visa").await), ErrorKind::InFlight);
+    assert_eq!((shop.books("a").await, shop.pending().await.len()), (untouched(), 2));
 
-    assert_eq!(shop.resolve_blocked().await, ["a", "b"]);
-    shop.job_after("1 hour").await;
-    assert_eq!((shop.books("a").await, shop.books("b").await), (paid(), untouched()));
-    assert_eq!(shop.pending().await, [""; 0]);
-    shop.pay("b", "visa").await.unwrap();
+    shop.mock.add("a", CENTS, Status::Succeeded);
+    shop.advance("2 minutes").await;
+    assert_eq!(shop.pay("a", "visa").await.unwrap(), "a:4200");
+    assert_eq!(shop.books("a").await, paid());
 }
 
 #[tokio::test]
-async fn with_recover_the_job_needs_no_operator() {
+async fn a_failed_lookup_a_pending_charge_and_another_amount_leave_the_key_blocked() {
     let Some(shop) = Shop::start().await else { return };
-    let payments =
-        recovering::service::Payments { db: shop.db.clone(), provider: shop.client(), mailer: shop.client() };
-    let job_after = async |interval| {
-        shop.advance(interval).await;
-        shop.on_engine(payments.finish_pending()).await.unwrap();
-    };
-    for (order, card) in [("a", "lost"), ("b", "dropped")] {
-        shop.on_engine(payments.pay(order, Some(card))).await.unwrap_err();
+    for (order, card) in [("a", "lost"), ("b", "dropped"), ("c", "dropped")] {
+        shop.pay(order, card).await.unwrap_err();
     }
-    job_after("1 minute").await;
-    assert_eq!((shop.books("a").await, shop.pending().await.len()), (only_charged(), 2));
+    shop.mock.add("b", CENTS, Status::Pending);
+    shop.mock.add("c", 100, Status::Succeeded);
+    shop.advance("6 minutes").await;
+    for order in ["a", "b", "c"] {
+        shop.mock.is_lookup_down.store(order == "a", SeqCst);
+        assert_matches!(shop.pay(order, "visa").await, Err(PayError::Unconfirmed(_)), "{order}");
+    }
+    assert_eq!(shop.blocked().await, ["a", "b", "c"]);
 
-    shop.advance("10 minutes").await;
-    shop.mock.is_lookup_down.store(true, SeqCst);
-    let error = shop.on_engine(payments.pay("a", Some("visa"))).await.unwrap_err();
-    assert!(matches!(error, recovering::service::PayError::Provider), "{error:?}");
-    shop.mock.is_lookup_down.store(false, SeqCst);
-
-    job_after("10 minutes").await;
-    assert_eq!((shop.books("a").await, shop.books("b").await), (paid(), untouched()));
+    shop.mock.set_status("b", Status::Succeeded);
+    shop.mock.set_status("c", Status::Refunded);
+    shop.job_after("10 minutes").await;
+    assert_eq!([shop.books("a").await, shop.books("b").await, shop.books("c").await], [paid(), paid(), untouched()]);
     assert_eq!(shop.pending().await, [""; 0]);
 }
 
@@ -59,6 +53,8 @@ async fn a_provider_that_does_not_reply_blocks_the_order_after_ten_seconds() {
     let began = Instant::now();
     assert!(matches!(shop.pay("a", "hangs").await, Err(PayError::Provider)));
     assert!(began.elapsed().as_secs() >= 10);
-    assert_eq!(kind(shop.pay("a", "visa").await), ErrorKind::UnknownOutcome);
+    assert_eq!(kind(shop.pay("a", "visa").await), ErrorKind::InFlight);
     assert_eq!(shop.books("a").await, only_charged());
+    shop.job_after("6 minutes").await;
+    assert_eq!(shop.books("a").await, paid());
 }

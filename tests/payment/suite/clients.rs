@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use crate::mock::receipt;
 use crate::socket;
 
 pub(crate) use self::Client as Mailer;
@@ -19,6 +20,21 @@ pub(crate) enum Failure {
     Declined,
     Unreachable,
     Other,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Charge {
+    pub(crate) receipt: String,
+    pub(crate) cents: i64,
+    pub(crate) status: Status,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Status {
+    Succeeded,
+    Failed,
+    Refunded,
+    Pending,
 }
 
 pub(crate) enum MailError {
@@ -39,13 +55,19 @@ impl Client {
         }
     }
 
-    pub(crate) async fn find(&self, reference: &str) -> Result<Option<String>, Failure> {
-        let reply = self.call(&format!("find {reference}")).await;
-        match reply.as_str() {
-            "failed" => Err(Failure::Unreachable),
-            "none" => Ok(None),
-            _ => Ok(Some(reply)),
+    pub(crate) async fn charges(&self, reference: &str) -> Result<Vec<Charge>, Failure> {
+        let reply = self.call(&format!("list {reference}")).await;
+        if reply == "failed" {
+            return Err(Failure::Unreachable);
         }
+        let parse = |charge: &str| {
+            let (name, cents) = charge.split_once(':').unwrap();
+            let mut statuses = [Status::Succeeded, Status::Failed, Status::Refunded, Status::Pending].into_iter();
+            let status = statuses.find(|status| format!("{status:?}") == name).unwrap();
+            let cents = cents.parse().unwrap();
+            Charge { receipt: receipt(reference, cents), cents, status }
+        };
+        Ok(reply.split_whitespace().map(parse).collect())
     }
 
     pub(crate) async fn send(&self, address: &str, receipt: &str) -> Result<(), MailError> {

@@ -94,8 +94,9 @@ async fn run(setup: Setup) -> Option<Vec<(String, Fault)>> {
 
     // Once the leases of the killed workers have expired, every charge has ended or is blocked.
     sleep(worker::LEASE + Duration::from_secs(1)).await;
-    let blocked = fleet.shop.resolve_blocked().await;
+    let blocked = fleet.shop.blocked().await;
     if setup.has_job {
+        fleet.shop.advance("6 minutes").await;
         fleet.run_job().await;
     }
     Some(check::orders(&fleet, &buyers, &blocked, setup).await)

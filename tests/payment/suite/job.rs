@@ -3,13 +3,13 @@
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Instant;
 
-use crate::shop::{Shop, eventually, only_charged, paid, untouched};
+use crate::clients::Status;
+use crate::shop::{CENTS, Shop, eventually, only_charged, paid, untouched};
+use crate::store::Mark;
 
 /// Leaves `order` charged, but neither credited nor marked as paid.
 async fn abandon(shop: &Shop, order: &str) {
-    shop.run("ALTER TABLE credits ADD CONSTRAINT closed CHECK (false) NOT VALID").await;
-    shop.pay(order, "visa").await.unwrap_err();
-    shop.run("ALTER TABLE credits DROP CONSTRAINT closed").await;
+    shop.without_credits(shop.pay(order, "visa")).await.unwrap_err();
     assert_eq!(shop.books(order).await, only_charged());
 }
 
@@ -33,6 +33,8 @@ async fn rows_are_deleted_without_a_charge_if_their_order_is_declined_or_paid() 
     shop.pay("c", "visa").await.unwrap_err();
     assert_eq!(shop.pending().await, ["a", "b", "c"]);
     shop.job_after("1 minute").await;
+    assert_eq!(shop.pending().await, ["a"]);
+    shop.job_after("5 minutes").await;
     assert_eq!(shop.pending().await, [""; 0]);
     assert_eq!((shop.books("a").await, shop.books("b").await), (untouched(), paid()));
     assert_eq!(shop.mock.charges("c"), [0_i64; 0]);
@@ -42,7 +44,7 @@ async fn rows_are_deleted_without_a_charge_if_their_order_is_declined_or_paid() 
 async fn only_the_row_that_was_due_is_deleted() {
     let Some(shop) = Shop::start().await else { return };
     shop.pay("a", "expired").await.unwrap_err();
-    shop.advance("1 minute").await;
+    shop.advance("6 minutes").await;
     shop.pay("a", "expired").await.unwrap_err();
     shop.job_after("0 seconds").await;
     assert_eq!(shop.texts("SELECT id::text FROM pending").await, ["2"]);
@@ -51,28 +53,38 @@ async fn only_the_row_that_was_due_is_deleted() {
 #[tokio::test]
 async fn a_failing_row_is_logged_and_tried_less_often_and_holds_up_no_other() {
     let Some(shop) = Shop::start().await else { return };
-    shop.pay("a", "lost").await.unwrap_err();
+    shop.mock.add("a", CENTS, Status::Pending);
+    shop.pay("a", "visa").await.unwrap_err();
     abandon(&shop, "b").await;
     for (interval, tries) in
         [("10 minutes", 1), ("5 minutes", 1), ("10 minutes", 2), ("15 minutes", 2), ("9 days", 3), ("1 hour", 4)]
     {
         shop.job_after(interval).await;
-        assert_eq!(shop.logged("a", "UnknownOutcome"), tries, "after another {interval}");
+        assert_eq!(shop.logged("a", "Unconfirmed"), tries, "after another {interval}");
         assert_eq!((shop.books("b").await, shop.pending().await), (paid(), vec!["a".to_owned()]));
     }
 }
 
 #[tokio::test]
-async fn a_row_is_only_reported_after_29_days() {
+async fn a_row_outlasts_the_recovery_delay_of_a_charge_whose_record_is_lost() {
+    let Some(mut shop) = Shop::start().await else { return };
+    shop.pay("a", "dropped").await.unwrap_err();
+    shop.lose_records_since(Mark::default()).await;
+    shop.job_after("5 minutes 30 seconds").await;
+    assert_eq!((shop.books("a").await, shop.pending().await.len()), (untouched(), 1));
+    shop.mock.add("a", CENTS, Status::Succeeded);
+    shop.job_after("1 hour").await;
+    assert_eq!((shop.books("a").await, shop.pending().await), (paid(), vec![]));
+}
+
+#[tokio::test]
+async fn a_cart_can_change_after_a_failure_that_charged_nothing() {
     let Some(shop) = Shop::start().await else { return };
-    abandon(&shop, "a").await;
-    shop.advance("2 hours").await;
-    abandon(&shop, "b").await;
-    shop.job_after("28 days 23 hours").await;
-    assert_eq!((shop.books("a").await, shop.books("b").await), (only_charged(), paid()));
-    // The charge's record has expired by now, so a call would return `NoCard`.
-    shop.job_after("2 days").await;
-    assert_eq!((shop.pending().await, shop.logged("a", "needs an operator")), (vec!["a".to_owned()], 2));
+    shop.pay("a", "dropped").await.unwrap_err();
+    shop.job_after("6 minutes").await;
+    shop.run("UPDATE orders SET cents = 3900").await;
+    assert_eq!(shop.pay("a", "visa").await.unwrap(), "a:3900");
+    assert_eq!(shop.books("a").await, (vec![3900], vec![3900], true));
 }
 
 #[tokio::test]

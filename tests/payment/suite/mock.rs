@@ -5,6 +5,7 @@
 //! | `expired` | No | A decline |
 //! | `dropped` | No | A failure |
 //! | `lost` | Yes | A failure |
+//! | `stalls` | No | None |
 //! | `hangs` | Yes | None |
 //! | Any other | Yes | The receipt |
 //!
@@ -12,17 +13,20 @@
 
 use std::future::pending;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::{RwLock, broadcast};
 use tokio::time::sleep;
 
+use crate::clients::Status;
 use crate::socket;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stage {
+    /// The provider has received a request that it will never process.
+    Stalled,
     /// The provider has charged a card, and has not replied yet.
     Charged,
     /// The provider is sending the receipt.
@@ -39,8 +43,8 @@ pub(crate) struct Event {
 }
 
 pub(crate) struct Mock {
-    /// Each charge's reference and amount.
-    charges: Mutex<Vec<(String, i64)>>,
+    /// Each charge's reference, amount and status.
+    charges: Mutex<Vec<(String, i64, Status)>>,
     /// The receipts that were mailed.
     mails: Mutex<Vec<String>>,
     latency: Duration,
@@ -49,6 +53,7 @@ pub(crate) struct Mock {
     pub(crate) replies: RwLock<()>,
     pub(crate) is_mail_down: AtomicBool,
     pub(crate) is_lookup_down: AtomicBool,
+    pub(crate) lookups: AtomicUsize,
 }
 
 pub(crate) fn receipt(reference: &str, cents: i64) -> String {
@@ -65,16 +70,28 @@ impl Mock {
             replies: RwLock::default(),
             is_mail_down: AtomicBool::default(),
             is_lookup_down: AtomicBool::default(),
+            lookups: AtomicUsize::default(),
         });
         let server = Arc::clone(&mock);
         socket::serve(path, move |request| async move { server.handle(&request).await });
         mock
     }
 
-    /// Returns the amount of each charge for `reference`.
+    /// Returns the amount of each successful charge for `reference`.
     pub(crate) fn charges(&self, reference: &str) -> Vec<i64> {
         let charges = self.charges.lock().unwrap();
-        charges.iter().filter(|(charged, _)| charged == reference).map(|(_, cents)| *cents).collect()
+        let kept = charges.iter().filter(|(charged, _, status)| charged == reference && *status == Status::Succeeded);
+        kept.map(|(_, cents, _)| *cents).collect()
+    }
+
+    /// Records a charge, as for a request that the provider processes late.
+    pub(crate) fn add(&self, reference: &str, cents: i64, status: Status) {
+        self.charges.lock().unwrap().push((reference.to_owned(), cents, status));
+    }
+
+    /// Changes the status of the latest charge for `reference`.
+    pub(crate) fn set_status(&self, reference: &str, status: Status) {
+        self.charges.lock().unwrap().iter_mut().rfind(|(charged, ..)| charged == reference).unwrap().2 = status;
     }
 
     pub(crate) fn find(&self, reference: &str) -> Option<String> {
@@ -102,18 +119,32 @@ impl Mock {
         let words: Vec<_> = request.split(' ').collect();
         let worker = words[0].parse().unwrap();
         match words[1..] {
-            ["charge", _, "expired", _] => "declined".to_owned(),
+            ["charge", reference, "expired", cents] => {
+                self.add(reference, cents.parse().unwrap(), Status::Failed);
+                "declined".to_owned()
+            }
+            ["charge", reference, "stalls", _] => {
+                self.announce(Stage::Stalled, worker, reference);
+                pending().await
+            }
             ["charge", _, "dropped", _] => "failed".to_owned(),
             ["charge", reference, card, cents] => self.charge(worker, reference, card, cents.parse().unwrap()).await,
-            ["find", _] if self.is_lookup_down.load(SeqCst) => "failed".to_owned(),
-            ["find", reference] => self.find(reference).unwrap_or_else(|| "none".to_owned()),
+            ["list", _] if self.is_lookup_down.load(SeqCst) => "failed".to_owned(),
+            ["list", reference] => self.list(reference),
             ["mail", address, receipt] => self.mail(worker, address, receipt).await.to_owned(),
             _ => panic!("unknown request: {request}"),
         }
     }
 
+    fn list(&self, reference: &str) -> String {
+        self.lookups.fetch_add(1, SeqCst);
+        let charges = self.charges.lock().unwrap();
+        let listed = charges.iter().filter(|(charged, ..)| charged == reference);
+        listed.map(|(_, cents, status)| format!("{status:?}:{cents}")).collect::<Vec<_>>().join(" ")
+    }
+
     async fn charge(&self, worker: usize, reference: &str, card: &str, cents: i64) -> String {
-        self.charges.lock().unwrap().push((reference.to_owned(), cents));
+        self.add(reference, cents, Status::Succeeded);
         self.announce(Stage::Charged, worker, reference);
         sleep(self.latency).await;
         drop(self.replies.read().await);

@@ -4,16 +4,16 @@ use std::fs::{self, File};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use idem::postgres::PostgresStore;
-use idem::{Engine, ErrorKind, with_engine};
+use idem::{Engine, ErrorKind, Policy, with_engine};
 use sqlx::{AssertSqlSafe, Executor as _, PgPool};
 use tempfile::TempDir;
-use test_support::Postgres;
+use test_support::{Postgres, RedisServer};
 use tracing::subscriber::DefaultGuard;
 
 use crate::clients::Client;
 use crate::mock::Mock;
 use crate::plain::service::{PayError, Payments};
+use crate::store::Store;
 
 /// A limit that only a hang exceeds.
 pub(crate) const LIMIT: Duration = Duration::from_mins(2);
@@ -22,6 +22,7 @@ pub(crate) const CENTS: i64 = 4200;
 
 pub(crate) struct Shop {
     pub(crate) db: PgPool,
+    pub(crate) store: Store,
     pub(crate) engine: Engine,
     pub(crate) mock: Arc<Mock>,
     pub(crate) server: Postgres,
@@ -45,9 +46,18 @@ impl Shop {
         let db = PgPool::connect(&server.url()).await.unwrap();
         db.execute(idem::postgres::SCHEMA).await.unwrap();
         db.execute(AssertSqlSafe(schema)).await.unwrap();
-        let engine = Engine::builder(PostgresStore::new(&db)).store_timeout(Duration::from_secs(20)).build().unwrap();
+        let store = Store::Postgres(db.clone());
+        let engine = store.engine(Policy::new());
         let mock = Mock::start(&dir.path().join("mock"), latency);
-        Some(Self { db, engine, mock, server, dir, _subscriber: subscriber })
+        Some(Self { db, store, engine, mock, server, dir, _subscriber: subscriber })
+    }
+
+    /// Like [`start`](Self::start), but the engine's store is a Redis with an AOF.
+    pub(crate) async fn on_redis() -> Option<Self> {
+        let mut shop = Self::start().await?;
+        shop.store = Store::Redis(RedisServer::start().unwrap());
+        shop.engine = shop.store.engine(Policy::new());
+        Some(shop)
     }
 
     pub(crate) fn client(&self) -> Client {
@@ -82,6 +92,21 @@ impl Shop {
         let back = format!("- interval '{interval}'");
         self.run(&format!("UPDATE pending SET created_at = created_at {back}, due_at = due_at {back}")).await;
         self.run(&format!("UPDATE idem_records SET expires_at = expires_at {back}")).await;
+        if let Store::Redis(server) = &self.store {
+            let query = format!("SELECT (extract(epoch FROM interval '{interval}') * 1000)::bigint::text");
+            let script = "for _, key in ipairs(redis.call('KEYS', '*')) do
+                redis.call('PEXPIRE', key, string.format('%d', redis.call('PTTL', key) - ARGV[1]))
+            end";
+            server.accepts(&["EVAL", script, "0", &self.texts(&query).await[0]]).unwrap();
+        }
+    }
+
+    /// Makes every credit fail during `calls`, which leaves their orders charged but not paid.
+    pub(crate) async fn without_credits<T>(&self, calls: impl Future<Output = T>) -> T {
+        self.run("ALTER TABLE credits ADD CONSTRAINT closed CHECK (false) NOT VALID").await;
+        let result = calls.await;
+        self.run("ALTER TABLE credits DROP CONSTRAINT closed").await;
+        result
     }
 
     /// Lets a total change at any time, as in a service that does not enforce the example's rule.
@@ -111,18 +136,12 @@ impl Shop {
         (self.mock.charges(order), credits, paid)
     }
 
-    /// Settles each blocked charge as an operator does, and returns their references.
-    pub(crate) async fn resolve_blocked(&self) -> Vec<String> {
+    /// Returns the reference of each blocked charge.
+    pub(crate) async fn blocked(&self) -> Vec<String> {
         let mut references = Vec::new();
-        for (identity, known) in self.engine.unresolved("payments.charge", Duration::ZERO).await.unwrap() {
+        for (identity, _) in self.engine.unresolved("payments.charge", Duration::ZERO).await.unwrap() {
             let scope_and_key = identity.text().strip_prefix("payments.charge:").unwrap();
-            let reference = scope_and_key.trim_start_matches(':').replace(':', "/");
-            let resolution = self.engine.resolve(&identity, known.fence);
-            match self.mock.find(&reference) {
-                Some(receipt) => resolution.completed(&receipt).await.unwrap(),
-                None => resolution.rejected().await.unwrap(),
-            };
-            references.push(reference);
+            references.push(scope_and_key.trim_start_matches(':').replace(':', "/"));
         }
         references.sort();
         references

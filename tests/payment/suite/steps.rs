@@ -94,7 +94,7 @@ async fn a_total_cannot_change_while_its_order_is_pending_or_paid() {
     let change = async |cents| shop.db.execute(AssertSqlSafe(format!("UPDATE orders SET cents = {cents}"))).await;
     shop.pay("a", "expired").await.unwrap_err();
     change(3900).await.unwrap_err();
-    shop.job_after("1 minute").await;
+    shop.job_after("6 minutes").await;
     change(3900).await.unwrap();
     assert_eq!(shop.pay("a", "visa").await.unwrap(), "a:3900");
     shop.job_after("1 minute").await;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::shop::{Shop, paid};
-use crate::{recovering_tenants, tenants, without_tx};
+use crate::{tenants, without_tx};
 
 #[tokio::test]
 async fn tenants_that_share_an_order_id_are_charged_and_finished_separately() {
@@ -25,8 +25,8 @@ async fn tenants_that_share_an_order_id_are_charged_and_finished_separately() {
         shop.on_engine(payments(4).finish_pending()).await.unwrap();
     };
     job_after("1 minute").await;
-    assert_eq!((shop.pending().await.len(), shop.logged("a", "tenant=2")), (1, 1));
-    assert_eq!(shop.resolve_blocked().await, ["2/a"]);
+    assert_eq!((shop.pending().await.len(), shop.logged("a", "tenant=2")), (2, 1));
+    assert_eq!(shop.blocked().await, ["2/a"]);
     job_after("1 hour").await;
 
     assert_eq!(shop.texts("SELECT tenant::text FROM orders WHERE paid ORDER BY 1").await, ["1", "2"]);
@@ -37,9 +37,9 @@ async fn tenants_that_share_an_order_id_are_charged_and_finished_separately() {
 
 #[tokio::test]
 async fn with_tenants_recover_finds_the_charge_of_its_own_tenant() {
-    let Some(shop) = Shop::empty(recovering_tenants::SCHEMA, Duration::ZERO).await else { return };
+    let Some(shop) = Shop::empty(tenants::SCHEMA, Duration::ZERO).await else { return };
     shop.run("INSERT INTO orders SELECT generate_series(1, 2), 'a', 'ann@example.org', 4200").await;
-    let payments = |tenant| recovering_tenants::service::Payments {
+    let payments = |tenant| tenants::service::Payments {
         tenant,
         db: shop.db.clone(),
         provider: shop.client(),
@@ -53,6 +53,19 @@ async fn with_tenants_recover_finds_the_charge_of_its_own_tenant() {
         shop.on_engine(payments(tenant).pay("a", Some("visa"))).await.unwrap();
         assert_eq!(shop.mock.charges(&format!("{tenant}/a")), [4200]);
     }
+}
+
+#[tokio::test]
+async fn with_tenants_a_cart_can_change_after_a_failure_that_charged_nothing() {
+    let Some(shop) = Shop::empty(tenants::SCHEMA, Duration::ZERO).await else { return };
+    shop.run("INSERT INTO orders VALUES (1, 'a', 'ann@example.org', 4200)").await;
+    let payments =
+        tenants::service::Payments { tenant: 1, db: shop.db.clone(), provider: shop.client(), mailer: shop.client() };
+    shop.on_engine(payments.pay("a", Some("dropped"))).await.unwrap_err();
+    shop.advance("6 minutes").await;
+    shop.on_engine(payments.finish_pending()).await.unwrap();
+    shop.run("UPDATE orders SET cents = 3900").await;
+    assert_eq!(shop.on_engine(payments.pay("a", Some("visa"))).await.unwrap(), "1/a:3900");
 }
 
 #[tokio::test]

@@ -77,7 +77,7 @@ impl Buyer {
         loop {
             let replies: [_; 2] =
                 tokio::join!(fleet.pay(&reference, Some(card)), fleet.pay(&reference, Some(card))).into();
-            let finals = ["Ok", "Declined", "UnknownOutcome", "Mismatch", "TotalChanged"];
+            let finals = ["Ok", "Declined", "Blocked", "Mismatch", "TotalChanged"];
             if replies.iter().any(|reply| finals.contains(&reply.as_str())) {
                 return;
             }

@@ -20,7 +20,7 @@ pub(super) enum Fault {
     StillPending,
 }
 
-/// Returns each order's faults. `blocked` has the references that an operator had to resolve.
+/// Returns each order's faults. `blocked` has the references whose outcome was unknown.
 #[allow(clippy::print_stdout, reason = "the counts show what a run has covered")]
 pub(super) async fn orders(fleet: &Fleet, buyers: &[Buyer], blocked: &[String], setup: Setup) -> Vec<(String, Fault)> {
     let shop = &fleet.shop;

@@ -87,6 +87,10 @@ async fn handle(payments: Payments, request: String) -> String {
     };
     match result {
         Ok(()) => "Ok".to_owned(),
+        // Only the recovery delay is this long.
+        Err(PayError::Idem(error)) if error.retry_after().is_some_and(|delay| delay > 2 * LEASE) => {
+            "Blocked".to_owned()
+        }
         Err(PayError::Idem(error)) => format!("{:?}", error.kind()),
         Err(PayError::Db(sqlx::Error::PoolTimedOut)) => "PoolTimedOut".to_owned(),
         Err(PayError::Db(_)) => "Db".to_owned(),
