@@ -9,7 +9,7 @@ use super::stubs::Status;
 
 impl Payments {
     /// Returns the receipt of the order's charge, or `None` if it is safe to charge.
-    pub(super) async fn find_charge(
+    pub(crate) async fn find_charge(
         &self,
         order: &str,
         cents: i64,

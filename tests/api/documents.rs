@@ -172,11 +172,11 @@ fn the_manuals_payments_are_the_ones_that_are_tested() {
 
 /// A reader copies this listing, so it may not leave out a step.
 #[test]
-fn the_readme_quotes_the_whole_payment() {
+fn the_manual_quotes_the_whole_payment() {
     let source = normalized(&read("examples/payment/pay.rs"));
     let (_, functions) = source.split_once("implPayments{").expect("an impl block");
     let functions = functions.strip_suffix('}').expect("its end");
-    assert!(listings("README.md").iter().any(|listing| normalized(listing).contains(functions)));
+    assert!(listings("docs/payments.md").iter().any(|listing| normalized(listing).contains(functions)));
 }
 
 /// Returns the listings of `page` that are not doctests.
@@ -186,10 +186,9 @@ fn listings(page: &str) -> Vec<String> {
 }
 
 /// The pages that quote examples, and the directories of those examples.
-const QUOTING: [(&str, &[&str]); 9] = [
-    ("README.md", &["payment"]),
+const QUOTING: [(&str, &[&str]); 8] = [
     ("docs/jobs.md", &["recipes", "scheduled_job"]),
-    ("docs/payments.md", &["checkout"]),
+    ("docs/payments.md", &["checkout", "payment"]),
     ("docs/recipes.md", &["recipes"]),
     ("docs/webhooks.md", &["recipes"]),
     ("examples/checkout/README.md", &["checkout"]),

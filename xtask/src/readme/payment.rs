@@ -1,4 +1,4 @@
-//! Builds the example that README's payment quotes as a user's project, and runs it against a real Postgres.
+//! Builds the payment example as a user's project, and runs it against a real Postgres.
 
 use std::path::Path;
 use std::{fs, io};
