@@ -18,8 +18,9 @@ use crate::setup;
 const PACKAGE: &str = "[package]\nname = \"readme\"\nedition = \"2024\"\n\n[dependencies]\n";
 const EXPORTER: &str = r#"metrics-exporter-prometheus = { version = "0.19", default-features = false }"#;
 
-const IN_MEMORY: &str = "idem::Engine::in_memory()";
-const ON_REDIS: &str = r#"idem::Engine::new(idem::RedisStore::from_url(&std::env::var("REDIS_URL")?)?)"#;
+/// The program's URL, and the expression that replaces it with that of a private server.
+const LOCAL_URL: &str = r#""redis://127.0.0.1:6379""#;
+const PRIVATE_URL: &str = r#"&std::env::var("REDIS_URL")?"#;
 
 /// The subscriber exercises the tracing code, which is otherwise disabled.
 const SUBSCRIBER: &str = "tracing-subscriber = \"0.3\"";
@@ -52,14 +53,14 @@ impl Readme {
         let manifest = blocks(&page, "toml").next().unwrap_or_default();
         let lines = manifest.lines().filter(|line| line.contains(" = ")).chain([SUBSCRIBER, EXPORTER]);
         let (idem, others): (Vec<_>, Vec<_>) = lines.partition(|line| line.starts_with("idem-rs "));
-        let program = blocks(&page, "rust").next().filter(|program| program.contains(IN_MEMORY));
+        let program = blocks(&page, "rust").next().filter(|program| program.contains(LOCAL_URL));
         let (&[_], Some(program)) = (&idem[..], program) else {
-            return Err(io::Error::other("expected a dependency on idem-rs, and a program on the in-memory engine"));
+            return Err(io::Error::other("expected a dependency on idem-rs, and a program on a local Redis"));
         };
         Ok(Self {
             idem: format!("idem-rs = {{ {source} }}"),
             dependencies: others.into_iter().map(str::to_owned).collect(),
-            program: program.replacen("fn main(", "fn readme_main(", 1).replace(IN_MEMORY, ON_REDIS),
+            program: program.replacen("fn main(", "fn readme_main(", 1).replace(LOCAL_URL, PRIVATE_URL),
             metrics: recorder_setup()?,
             test: format!("#[cfg(test)]\nmod tests {{\n{}}}\n", snippet("docs/testing.md", "idem::test_engine!();")?),
         })
