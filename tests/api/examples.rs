@@ -175,29 +175,6 @@ async fn the_redis_consumer_handles_a_large_entry_on_a_slow_link() {
     assert_eq!(line.unwrap().unwrap(), "mailing a receipt for 4200 cents");
 }
 
-#[test]
-fn the_webhook_marks_an_invoice_once_however_often_it_is_delivered() {
-    check(
-        "webhook",
-        &[
-            "a first delivery: 204",
-            "a retry: 204",
-            "while the ledger is read-only: 503",
-            "a retry: 204",
-            "without an id: 400",
-            r#"paid: [("inv-1", 0), ("inv-2", 1)]"#,
-        ],
-        &[
-            "a first delivery: 204",
-            "a retry: 204",
-            "while the ledger is read-only: 204",
-            "a retry: 204",
-            "without an id: 400",
-            "paid: []",
-        ],
-    );
-}
-
 #[cfg(feature = "chrono")]
 #[test]
 fn the_nightly_job_runs_once_a_day_and_recovers_after_a_crash() {

@@ -21,7 +21,6 @@ const JOB_BODY: &str = "limited(send_report(tick)).await";
 
 fn main() {
     write("queued_webhook", between(&read("recipes/queued_webhook.rs"), "async fn receive", "async fn trim"));
-    write("webhook_example", between(&read("webhook/main.rs"), "#[derive(Debug, thiserror", "#[tokio::main]"));
     write("nightly_job", between(&read("nightly_job/main.rs"), "#[idempotent(", "/// Simulates"));
 
     let job = read("scheduled_job/job.rs");

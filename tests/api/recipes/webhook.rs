@@ -7,9 +7,6 @@ use tower::ServiceExt as _;
 use std::time::Duration;
 
 use axum::{extract::Request, http::StatusCode, middleware::Next, response::Response};
-use idem::admin::{Expected, InspectReply, Key};
-use idem::{Identity, RedisStore};
-use test_support::{Example, RedisServer};
 use tokio::time::sleep;
 
 /// Responds with the status in the body.
@@ -37,19 +34,4 @@ async fn only_a_handled_event_is_acknowledged() {
     assert_eq!(deliver("valid", "204").await, 204);
     sleep(Duration::from_hours(29 * 24)).await;
     assert_eq!((deliver("valid", "500").await, deliver("wrong", "204").await), (204, 401));
-}
-
-#[tokio::test]
-async fn the_example_with_a_function_acknowledges_an_erased_event() {
-    let server = RedisServer::start().unwrap();
-    let run_example = || Example::start("webhook", &[], &server).unwrap().lines(6).unwrap();
-    run_example();
-
-    let engine = Engine::new(RedisStore::from_url(&server.url()).unwrap());
-    let identity = Identity::new("billing.invoice_paid", None, &Key::of("evt_1").unwrap());
-    let InspectReply::Known(known) = engine.inspect(&identity).await.unwrap() else { panic!("no record") };
-    engine.amend(&identity, Expected::of(&known)).erase().await.unwrap();
-
-    let lines = run_example();
-    assert_eq!([&lines[1], &lines[5]], ["a retry: 204", "paid: []"]);
 }

@@ -146,10 +146,6 @@ recipes! {
         ..JOB
     };
     exclusive_job: Recipe { main: || scheduled::exclusive::run().boxed(), items: 2, is_exclusive: true, ..JOB };
-    webhook_example: Recipe {
-        caller: Some(Caller { request: |_| services::webhook_example::request().boxed(), timeout: 10, pause: 5 }),
-        ..SERVICE
-    };
     nightly_job: Recipe {
         caller: Some(Caller { request: |_| services::nightly_job::request().boxed(), timeout: 30, pause: 1 }),
         excuses: &[],

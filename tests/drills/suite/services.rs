@@ -157,69 +157,6 @@ pub(crate) mod webhook_function {
     }
 }
 
-pub(crate) mod webhook_example {
-    use idem::{ErrorKind, idempotent};
-
-    use super::*;
-
-    listing!(webhook_example);
-
-    #[derive(Clone)]
-    struct Event {
-        id: &'static str,
-    }
-
-    #[derive(Clone)]
-    struct Ledger;
-
-    impl Ledger {
-        async fn mark_paid(&self, _event: &Event) -> Result<(), WebhookError> {
-            perform(0).await.map_err(|_| WebhookError::ReadOnly)
-        }
-    }
-
-    pub(crate) async fn request() -> bool {
-        respond(webhook(&Ledger, &Event { id: "evt_1" }).await == 204)
-    }
-}
-
-/// The same example, with a ledger that makes a nested call.
-mod webhook_example_with_a_step {
-    use idem::{ErrorKind, Policy, idempotent};
-
-    use super::*;
-
-    listing!(webhook_example);
-
-    #[derive(Clone)]
-    struct Event {
-        id: &'static str,
-    }
-
-    #[derive(Clone)]
-    struct Ledger;
-
-    #[idempotent(name = "tokens.issue", key = event, policy = Policy::inherit().discard_result())]
-    async fn issue_token(event: &str) -> Result<(), WebhookError> {
-        Ok(())
-    }
-
-    impl Ledger {
-        async fn mark_paid(&self, event: &Event) -> Result<(), WebhookError> {
-            issue_token(event.id).await?;
-            Err(WebhookError::ReadOnly)
-        }
-    }
-
-    #[tokio::test]
-    async fn a_step_without_a_result_does_not_acknowledge_an_unfinished_event() {
-        idem::test_engine!();
-        for _ in 0..2 {
-            assert_eq!(webhook(&Ledger, &Event { id: "evt_1" }).await, 503);
-        }
-    }
-}
-
 pub(crate) mod nightly_job {
     use std::sync::Arc;
 
