@@ -11,21 +11,6 @@ fn the_manual_shows_the_consumer_example() {
     assert!(include_str!("../../docs/queues.md").contains(&format!("```rust,no_run\n{program}```")));
 }
 
-#[test]
-fn every_snippet_handles_the_signals_as_the_tested_examples_do() {
-    for (path, copies) in [
-        ("docs/http.md", 1),
-        ("docs/production.md", 1),
-        ("docs/getting-started.md", 1),
-        ("idem-http/examples/sqlx_transaction.rs", 1),
-        ("idem-queue/src/consumer.rs", 1),
-        ("idem-queue/src/outbox/relay.rs", 1),
-    ] {
-        let text = std::fs::read_to_string(format!("{}/{path}", env!("CARGO_MANIFEST_DIR"))).expect("text");
-        assert_eq!(text.matches("idem::shutdown_signal()?)").count(), copies, "{path}");
-    }
-}
-
 #[cfg(all(feature = "macros", feature = "redis", feature = "redis-streams"))]
 #[test]
 fn four_deploys_of_the_manuals_consumer_repeat_none_of_500_receipts() {

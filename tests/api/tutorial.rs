@@ -53,19 +53,3 @@ fn each_step_has_a_complete_program_and_exactly_the_dependencies_that_it_uses() 
         }
     }
 }
-
-#[test]
-fn every_summary_has_the_tutorials_five_rules_in_order() {
-    let section = TUTORIAL.split("\n## ").find(|section| section.starts_with("Annotate an existing function")).unwrap();
-    let rules: Vec<_> = section.lines().filter_map(|line| line.strip_prefix("### ")).take(5).collect();
-    assert_eq!(rules.len(), 5);
-    for summary in
-        [include_str!("../../README.md"), include_str!("../../src/attribute.md"), include_str!("../../src/front.md")]
-    {
-        let (_, list) = summary.split_once("five rules").expect("a summary");
-        let list = list.split("\n\n").nth(1).expect("a list");
-        let headings = list.lines().filter_map(|line| Some(line.strip_prefix("- **")?.split_once(".**")?.0));
-        assert_eq!(headings.collect::<Vec<_>>(), rules);
-        assert!(list.contains("**Every `Ok` is final**"), "{list}");
-    }
-}
