@@ -48,7 +48,7 @@ impl Payments {
 
     /// After a crash or a timeout, `charge` accepts only the same total, even if nothing
     /// was charged. This frees its key, unless another try has begun or charged.
-    async fn allow_another_total(&self, order: &str) -> Result<(), PayError> {
+    pub(crate) async fn allow_another_total(&self, order: &str) -> Result<(), PayError> {
         let key = Key::of(order).expect("`pay` has accepted this key");
         let identity = Identity::new("payments.charge", None, &key);
         let engine = Engine::current();

@@ -87,6 +87,20 @@ async fn a_cart_can_change_after_a_failure_that_charged_nothing() {
     assert_eq!(shop.books("a").await, (vec![3900], vec![3900], true));
 }
 
+/// A buyer can try again between the job's `NoCard` and its next step.
+#[tokio::test]
+async fn freeing_the_total_keeps_the_record_of_a_later_try() {
+    let Some(shop) = Shop::start().await else { return };
+    shop.pay("a", "dropped").await.unwrap_err();
+    abandon(&shop, "b").await;
+    for order in ["a", "b"] {
+        shop.on_engine(shop.payments().allow_another_total(order)).await.unwrap();
+    }
+    assert_eq!(shop.blocked().await, ["a"]);
+    shop.mock.is_lookup_down.store(true, SeqCst);
+    assert_eq!(shop.webhook("b").await.unwrap(), "b:4200");
+}
+
 #[tokio::test]
 #[ignore = "waits for the job's timeout of 30 seconds"]
 async fn a_call_that_hangs_holds_up_no_other_row() {

@@ -68,3 +68,12 @@ async fn only_a_call_that_reaches_the_body_for_an_unpaid_order_costs_a_lookup() 
     shop.job_after("1 minute").await;
     assert_eq!(shop.mock.lookups.load(SeqCst), 1);
 }
+
+#[tokio::test]
+#[ignore = "waits for the lookup's timeout of five seconds"]
+async fn a_lookup_that_hangs_charges_nothing_and_blocks_nothing() {
+    let Some(shop) = Shop::start().await else { return };
+    shop.run("UPDATE orders SET id = 'slow' WHERE id = 'a'").await;
+    assert_matches!(shop.pay("slow", "visa").await, Err(PayError::Unconfirmed(_)));
+    assert_eq!((shop.books("slow").await, shop.blocked().await), (untouched(), vec![]));
+}

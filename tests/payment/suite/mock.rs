@@ -9,7 +9,8 @@
 //! | `hangs` | Yes | None |
 //! | Any other | Yes | The receipt |
 //!
-//! The client itself fails for the card `offline`. Mail to `slow@example.org` gets no reply.
+//! The client itself fails for the card `offline`. Mail to `slow@example.org` gets no reply, and neither does a
+//! lookup of the order `slow`.
 
 use std::future::pending;
 use std::path::Path;
@@ -129,6 +130,7 @@ impl Mock {
             }
             ["charge", _, "dropped", _] => "failed".to_owned(),
             ["charge", reference, card, cents] => self.charge(worker, reference, card, cents.parse().unwrap()).await,
+            ["list", "slow"] => pending().await,
             ["list", _] if self.is_lookup_down.load(SeqCst) => "failed".to_owned(),
             ["list", reference] => self.list(reference),
             ["mail", address, receipt] => self.mail(worker, address, receipt).await.to_owned(),
