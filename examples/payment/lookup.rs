@@ -16,11 +16,8 @@ impl Payments {
     ) -> Result<Option<String>, PayError> {
         let reference = self.reference(order);
         let reply = timeout(Duration::from_secs(5), self.provider.charges(&reference));
-        let mut charges = match reply.await {
-            Ok(Ok(charges)) => charges,
-            Ok(Err(_)) | Err(_) => {
-                return Err(PayError::Unconfirmed("the lookup failed"));
-            }
+        let Ok(Ok(mut charges)) = reply.await else {
+            return Err(PayError::Unconfirmed("the lookup failed"));
         };
         charges.retain(|it| !matches!(it.status, Status::Failed | Status::Refunded));
         match &charges[..] {

@@ -102,11 +102,14 @@ impl Shop {
     }
 
     /// Makes every credit fail during `calls`, which leaves their orders charged but not paid.
-    pub(crate) async fn without_credits<T>(&self, calls: impl Future<Output = T>) -> T {
-        self.run("ALTER TABLE credits ADD CONSTRAINT closed CHECK (false) NOT VALID").await;
-        let result = calls.await;
-        self.run("ALTER TABLE credits DROP CONSTRAINT closed").await;
-        result
+    pub(crate) fn without_credits<T>(&self, calls: impl Future<Output = T>) -> impl Future<Output = T> {
+        let calls = Box::pin(calls);
+        async move {
+            self.run("ALTER TABLE credits ADD CONSTRAINT closed CHECK (false) NOT VALID").await;
+            let result = calls.await;
+            self.run("ALTER TABLE credits DROP CONSTRAINT closed").await;
+            result
+        }
     }
 
     /// Lets a total change at any time, as in a service that does not enforce the example's rule.
