@@ -80,6 +80,12 @@ impl<S: Session> Owned<S> {
         PostgresError::read_only().uncommitted()
     }
 
+    /// Frees the key, so that the engine can claim it again with a new snapshot.
+    async fn report_stale_snapshot(&mut self) -> Result<ClaimReply, StoreError> {
+        self.undo_call(0).await?;
+        Ok(ClaimReply::InFlight { left: Duration::ZERO })
+    }
+
     async fn commit(&mut self, depth: u32) -> Result<(), StoreError> {
         // `CLOSE` fails in a transaction that is aborted or has ended, where `COMMIT` would report success. The
         // driver's own commit would only release a savepoint that the body has left open, so `AND CHAIN` begins an
@@ -143,7 +149,10 @@ impl<S: Session> Transaction<S::Via> for Owned<S> {
     }
 
     async fn lock_call(&mut self, request: &Claim) -> Result<ClaimReply, StoreError> {
-        lock_call(self.set_up().await?, request).await
+        match lock_call(self.set_up().await?, request).await {
+            Err(error) if sqlstate(&error) == Some(SERIALIZATION_FAILURE) => self.report_stale_snapshot().await,
+            reply => reply,
+        }
     }
 
     async fn enter_call(&mut self, request: &Claim, depth: u32) -> Result<ClaimReply, StoreError> {
@@ -163,9 +172,7 @@ impl<S: Session> Transaction<S::Via> for Owned<S> {
                 Err(error) => return Err(error),
             };
             if is_stale {
-                // This frees the key before the engine claims again, with a new snapshot.
-                self.undo_call(depth).await?;
-                return Ok(ClaimReply::InFlight { left: Duration::ZERO });
+                return self.report_stale_snapshot().await;
             }
             execute(tx, &declare(&guard(depth), table)).await?;
         }

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use idem::call::Call;
 use idem::store::StoreErrorKind;
-use idem::{Engine, Error, ErrorKind, OnConflict, Outcome, Policy};
+use idem::{Engine, Error, ErrorKind, Fallback, OnConflict, Outcome, Policy};
 use test_support::postgres::PgBouncer;
 use test_support::{Postgres, Proxy};
 use tokio::sync::Notify;
@@ -298,7 +298,7 @@ async fn a_call_has_the_pools_isolation_level_and_does_not_run_if_its_snapshot_h
 
 #[tokio::test]
 async fn an_expired_key_runs_although_a_sweep_deletes_its_record_during_the_claim() {
-    for level in ["repeatable read", "serializable"] {
+    for (level, is_renamed) in [("repeatable read", false), ("serializable", false), ("repeatable read", true)] {
         let Some(shop) = Shop::start(&[&format!("default_transaction_isolation={level}")]) else { return };
         shop.sql("INSERT INTO idem_records VALUES ('pay::order', '', now())");
         shop.sql(PAUSE_FIRST_CLAIM);
@@ -308,7 +308,13 @@ async fn an_expired_key_runs_although_a_sweep_deletes_its_record_during_the_clai
             shop.sql("DELETE FROM idem_records");
             shop.sql("SELECT nextval('gate')");
         };
-        assert!(!tokio::join!(pay(&pool, "order"), sweep).0.unwrap().is_replayed());
+        let mut builder = Engine::transactions_only();
+        if is_renamed {
+            builder = builder.fallback(Fallback::new().renamed("charge", "pay"));
+        }
+        let call = builder.build().unwrap().operation("pay").key("order");
+        let paying = call.run_on(&pool, async |db, _| insert(db, "order").await);
+        tokio::join!(paying, sweep).0.unwrap();
         assert_eq!(shop.stored(), (1, 1));
     }
 }
