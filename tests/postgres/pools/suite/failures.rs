@@ -88,6 +88,8 @@ async fn a_body_that_breaks_its_transaction_and_returns_ok_fails_the_call() {
         ("INSERT INTO checks VALUES ('raise_exception')", Some("P0001"), ErrorKind::Constraint, "deferred constraint"),
         ("INSERT INTO checks VALUES ('division_by_zero')", Some("22012"), ErrorKind::Constraint, "deferred constraint"),
         ("INSERT INTO checks VALUES ('45000')", Some("45000"), ErrorKind::Constraint, "deferred constraint"),
+        ("INSERT INTO checks VALUES ('09000')", Some("09000"), ErrorKind::Constraint, "deferred constraint"),
+        ("INSERT INTO checks VALUES ('program_limit_exceeded')", Some("54000"), UNAVAILABLE, rolled_back),
         ("INSERT INTO checks VALUES ('lock_not_available')", Some("55P03"), UNAVAILABLE, rolled_back),
         ("INSERT INTO checks VALUES ('disk_full')", Some("53100"), UNAVAILABLE, rolled_back),
     ] {
