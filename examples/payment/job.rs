@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use idem::admin::{Expected, InspectReply, Key};
-use idem::{Engine, Identity};
 use tokio::time::{sleep, timeout};
 
 use super::db::Pending;
@@ -36,24 +34,12 @@ impl Payments {
             // If the store has lost the charge's record, nothing else waits for it.
             Ok(Err(PayError::NoCard)) if row.age < LATEST_CHARGE => {}
             Ok(Err(PayError::NoCard)) => {
-                self.allow_another_total(&row.order).await?;
+                // Nothing was charged, so this is the place to ask the buyer to try again.
                 self.delete_pending(row.id).await?;
             }
             Ok(Ok(_) | Err(PayError::AlreadyPaid)) => self.delete_pending(row.id).await?,
             Ok(Err(error)) => tracing::warn!(row.order, ?error, "the payment failed"),
             Err(_) => tracing::warn!(row.order, "the payment timed out"),
-        }
-        Ok(())
-    }
-
-    /// After a crash or a timeout, `charge` accepts only the same total, even if nothing
-    /// was charged. This frees its key, unless another try has begun or charged.
-    pub(crate) async fn allow_another_total(&self, order: &str) -> Result<(), PayError> {
-        let key = Key::of(order).expect("`pay` has accepted this key");
-        let identity = Identity::new("payments.charge", None, &key);
-        let engine = Engine::current();
-        if let InspectReply::Known(known) = engine.inspect(&identity).await? {
-            engine.amend(&identity, Expected::Released(known.fence)).forget().await?;
         }
         Ok(())
     }

@@ -26,7 +26,11 @@ impl Payments {
         if card.is_some() {
             self.add_pending(order, row.cents).await?; // a new row for each try
         }
-        let receipt = self.charge(order, &row, card).await?;
+        let mut charged = self.charge(order, &row, card).await;
+        if self.forget_former_total(order, row.cents, &charged).await? {
+            charged = self.charge(order, &row, card).await;
+        }
+        let receipt = charged?;
         self.credit(order, row.cents).await?;
         self.mail(order, &row.email, &receipt).await?; // can repeat
         Ok(receipt)

@@ -1,5 +1,7 @@
 //! The service, its errors and its mail.
 
+use idem::admin::{Expected, InspectReply, Key, Status};
+use idem::{Engine, ErrorKind, Identity};
 use sqlx::PgPool;
 
 use super::stubs::{MailError, Mailer, Provider};
@@ -53,6 +55,36 @@ impl Payments {
     #[allow(clippy::unused_self, reason = "with tenants, the reference includes one")]
     pub(super) fn reference(&self, order: &str) -> String {
         order.to_owned()
+    }
+
+    /// Frees the key of `charge` if it has failed only because an earlier try, which
+    /// charged nothing, had another total. Returns whether to call it again.
+    pub(super) async fn forget_former_total(
+        &self,
+        order: &str,
+        cents: i64,
+        charged: &Result<String, PayError>,
+    ) -> Result<bool, PayError> {
+        let Err(PayError::Idem(error)) = charged else { return Ok(false) };
+        // A try keeps its pending row for as long as it can have charged.
+        if error.kind() != ErrorKind::Mismatch
+            || self.has_other_total(order, cents).await?
+        {
+            return Ok(false);
+        }
+        let key = Key::of(order).expect("`pay` has accepted this key");
+        let identity = Identity::new("payments.charge", None, &key);
+        let engine = Engine::current();
+        let InspectReply::Known(known) = engine.inspect(&identity).await? else {
+            return Ok(true);
+        };
+        let expected = match known.status {
+            Status::Released => Expected::Released(known.fence),
+            Status::Crashed | Status::Unknown => Expected::Unknown(known.fence),
+            _ => return Ok(false),
+        };
+        engine.amend(&identity, expected).forget().await?;
+        Ok(true)
     }
 
     pub(super) async fn mail(

@@ -3,8 +3,10 @@
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Instant;
 
+use idem::ErrorKind;
+
 use crate::clients::Status;
-use crate::shop::{CENTS, Shop, eventually, only_charged, paid, untouched};
+use crate::shop::{CENTS, Shop, eventually, kind, only_charged, paid, untouched};
 use crate::store::Mark;
 
 /// Leaves `order` charged, but neither credited nor marked as paid.
@@ -87,18 +89,29 @@ async fn a_cart_can_change_after_a_failure_that_charged_nothing() {
     assert_eq!(shop.books("a").await, (vec![3900], vec![3900], true));
 }
 
-/// A buyer can try again between the job's `NoCard` and its next step.
+/// The job has deleted the row, but the record of `charge` is still unknown, as after a power loss in the store.
 #[tokio::test]
-async fn freeing_the_total_keeps_the_record_of_a_later_try() {
-    let Some(shop) = Shop::start().await else { return };
-    shop.pay("a", "dropped").await.unwrap_err();
-    abandon(&shop, "b").await;
-    for order in ["a", "b"] {
-        shop.on_engine(shop.payments().allow_another_total(order)).await.unwrap();
+async fn a_cart_can_change_while_the_record_of_a_settled_try_blocks_the_key() {
+    for is_charged in [false, true] {
+        let Some(shop) = Shop::start().await else { return };
+        shop.pay("a", "dropped").await.unwrap_err();
+        shop.run("DELETE FROM pending; UPDATE orders SET cents = 3900").await;
+        if is_charged {
+            shop.mock.add("a", 3900, Status::Succeeded);
+        }
+        shop.pay("a", "visa").await.unwrap();
+        assert_eq!(shop.books("a").await, (vec![3900], vec![3900], true));
     }
-    assert_eq!(shop.blocked().await, ["a"]);
-    shop.mock.is_lookup_down.store(true, SeqCst);
-    assert_eq!(shop.webhook("b").await.unwrap(), "b:4200");
+}
+
+#[tokio::test]
+async fn a_changed_total_frees_no_key_whose_try_is_pending() {
+    let Some(shop) = Shop::start().await else { return };
+    shop.unlock_totals().await;
+    shop.pay("a", "dropped").await.unwrap_err();
+    shop.run("UPDATE orders SET cents = 3900").await;
+    assert_eq!(kind(shop.pay("a", "visa").await), ErrorKind::Mismatch);
+    assert_eq!((shop.blocked().await, shop.books("a").await), (vec!["a".to_owned()], untouched()));
 }
 
 #[tokio::test]
