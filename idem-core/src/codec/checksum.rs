@@ -238,6 +238,7 @@ impl<'a, 'p> Serializer for Walker<'a, 'p> {
         self.serialize_bytes(value.as_bytes())
     }
 
+    #[inline]
     fn serialize_bytes(mut self, value: &[u8]) -> Result<(), Error> {
         let content = if self.sums.parts.is_some() { unordered_hash(value) } else { hash(value) };
         self.add(Kind::Text, content);

@@ -57,8 +57,9 @@ impl<F: Format> Sink<F> {
 
     /// Returns the payload. A rejection is reported even if the value's `Serialize` ignored the error.
     pub(super) fn finish(self, written: Result<(), EncodeError>) -> Result<Vec<u8>, EncodeError> {
-        match self.rejection.into_inner() {
+        match self.rejection.take() {
             Some(rejection) => Err(rejection),
+            None if self.len() > self.max => Err(self.too_large()),
             None => written.map(|()| self.bytes.into_inner()),
         }
     }
@@ -81,10 +82,18 @@ impl<F: Format> Sink<F> {
         EncodeError::TooLarge { max: self.max }
     }
 
+    /// Checks the limit only when the buffer is full, which keeps the other writes cheap. `finish` checks the rest.
     #[cold]
-    fn full(&self) -> io::Result<()> {
-        self.rejection.set(Some(self.too_large()));
-        Err(io::ErrorKind::StorageFull.into())
+    fn grow_and_write(&self, written: &mut Vec<u8>, bytes: &[u8]) -> io::Result<()> {
+        if written.len() + bytes.len() > self.max {
+            self.rejection.set(Some(self.too_large()));
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        // Reserve 128 spare bytes. Without them, a large string would fill the buffer exactly, and the few bytes that
+        // follow it would make the `Vec` double its capacity and copy everything.
+        written.reserve(bytes.len() + 128);
+        written.extend_from_slice(bytes);
+        Ok(())
     }
 
     fn len(&self) -> usize {
@@ -143,13 +152,8 @@ impl<F: Format> io::Write for &Sink<F> {
     #[inline]
     fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
         let mut written = self.bytes.borrow_mut();
-        if bytes.len() > self.max - written.len() {
-            return self.full();
-        }
-        // Reserve 128 spare bytes. Without them, a large string would fill the buffer exactly, and the few bytes that
-        // follow it would make the `Vec` double its capacity and copy everything.
         if bytes.len() > written.capacity() - written.len() {
-            written.reserve(bytes.len() + 128);
+            return self.grow_and_write(&mut written, bytes);
         }
         written.extend_from_slice(bytes);
         Ok(())

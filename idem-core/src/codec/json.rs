@@ -52,7 +52,12 @@ fn finish(sink: Sink<Json>, written: serde_json::Result<()>) -> Result<Vec<u8>, 
 }
 
 pub(super) fn decode<T: DeserializeOwned>(payload: &[u8], is_exact: fn(&T, &[u8]) -> bool) -> Result<T, DecodeError> {
-    let read = serde_json::from_slice(payload);
+    // Validating the whole text at once is faster than letting `serde_json` validate each string.
+    let text = str::from_utf8(payload).map_err(|error| {
+        let reason = if error.error_len().is_some() { DecodeReason::Malformed } else { DecodeReason::Truncated };
+        DecodeError::new::<T>(reason, None)
+    })?;
+    let read = serde_json::from_str(text);
     let read = if *FLOATS_ARE_MAPS { reread(read, payload, is_exact) } else { read };
     match read {
         Ok(value) => Ok(value),

@@ -1,5 +1,7 @@
 //! Values that exceed the size limit, and sequences with a missing or wrong length hint.
 
+use std::cell::Cell;
+
 use idem_core::EncodeError;
 use serde::ser::SerializeSeq as _;
 use serde::{Deserialize, Serialize, Serializer};
@@ -74,5 +76,45 @@ fn sequences_with_a_wrong_length_hint_round_trip() {
     }
     for hint in [0, 1, 2, 20, 200] {
         round_trips((Wrong(vec![hint, 1]), Wrong(vec![hint; 30]), "end".to_owned()));
+    }
+}
+
+/// At some widths, the buffer grows only while a header is corrected.
+#[test]
+fn encoding_stops_near_the_limit_although_lists_have_no_length() {
+    struct Rows<'a>(u8, &'a Cell<u32>);
+    struct Row(u8);
+
+    impl Serialize for Rows<'_> {
+        fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+            serializer.collect_seq((0..10_000).filter(|_| true).map(|number| {
+                self.1.set(number);
+                Row(self.0)
+            }))
+        }
+    }
+
+    impl Serialize for Row {
+        fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+            serializer.collect_seq((0..self.0).map(|_| 1).filter(|_| true))
+        }
+    }
+
+    for codec in codecs() {
+        for width in 16..130 {
+            let rows = Cell::new(0);
+            assert_eq!(codec.encode(&Rows(width, &rows), 10_000), Err(EncodeError::TooLarge { max: 10_000 }));
+            assert!(rows.get() < 2000, "{codec:?}: {} rows of {width}", rows.get());
+        }
+    }
+}
+
+#[test]
+fn the_limit_is_exact_although_the_buffer_has_room() {
+    let value = vec![1_u8; 300];
+    for codec in codecs() {
+        let max = codec.encode(&value, usize::MAX).unwrap().len();
+        assert!(codec.encode(&value, max).is_ok());
+        assert_eq!(codec.encode(&value, max - 1), Err(EncodeError::TooLarge { max: max - 1 }));
     }
 }

@@ -18,7 +18,9 @@ pub(super) fn hash(bytes: &[u8]) -> u64 {
     let absorb = |state: u64, word: u64| (state.rotate_left(23) ^ word).wrapping_mul(GOLDEN);
     let (words, rest) = bytes.as_chunks();
     let state = words.iter().fold(bytes.len() as u64, |state, word| absorb(state, u64::from_le_bytes(*word)));
-    absorb(state, rest.iter().fold(0, |word, byte| word << 8 | u64::from(*byte)))
+    // The last eight bytes include the rest, and take one load.
+    let last = bytes.last_chunk().map(|word| u64::from_le_bytes(*word));
+    absorb(state, last.unwrap_or_else(|| rest.iter().fold(0, |word, byte| word << 8 | u64::from(*byte))))
 }
 
 pub(super) fn unordered_hash(bytes: &[u8]) -> u64 {
