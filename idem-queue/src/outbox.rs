@@ -1,8 +1,8 @@
 //! A transactional outbox for Postgres.
 //!
 //! [`enqueue`] inserts a message in the caller's transaction, so the message exists only if that transaction commits. A
-//! [`Relay`] then publishes it at least once, always with the same id, which consumers use as the idempotency key. Apply
-//! [`SCHEMA`] first. It requires Postgres 13 or later.
+//! [`Relay`] then publishes it at least once, always with the same id, which consumers use as the idempotency key.
+//! Apply [`SCHEMA`] first. It requires Postgres 13 or later.
 //!
 //! # Ordering
 //!

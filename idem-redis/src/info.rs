@@ -190,8 +190,8 @@ impl Info {
 
     /// Whether the statistics show that nothing but backups has started the server's replication.
     ///
-    /// A backup, as by `redis-cli --rdb`, leaves a backlog and an offset as a replica does, and the server restores those
-    /// from its snapshot after a restart. However, a backup sends `SYNC`, and a replica `PSYNC`.
+    /// A backup, as by `redis-cli --rdb`, leaves a backlog and an offset as a replica does, and the server restores
+    /// those from its snapshot after a restart. However, a backup sends `SYNC`, and a replica `PSYNC`.
     fn has_served_only_backups(&self) -> bool {
         // Each of these shows a replica or a promotion, or that the statistics may have lost one.
         const SIGNS: [&str; 5] = ["psync", "replicaof", "slaveof", "cluster|failover", "config|resetstat"];

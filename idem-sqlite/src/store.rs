@@ -76,8 +76,8 @@ const READY_WAIT: Duration = Duration::from_secs(9);
 ///
 /// The store shares one SQLite library with any other driver in the program.
 ///
-/// - If cargo reports a conflict over `libsqlite3-sys` after you have added a driver, run `cargo update`. If the conflict
-///   remains, the driver is too old for idem's range of rusqlite, so upgrade it.
+/// - If cargo reports a conflict over `libsqlite3-sys` after you have added a driver, run `cargo update`. If the
+///   conflict remains, the driver is too old for idem's range of rusqlite, so upgrade it.
 /// - A recent rusqlite needs a recent library, such as 3.45.3 for rusqlite 0.44. If linking with `sqlite-system` fails
 ///   for an undefined `sqlite3_` symbol, run `cargo update rusqlite --precise 0.40.2`, which needs 3.34.1.
 #[derive(Debug)]

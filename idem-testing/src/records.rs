@@ -80,8 +80,8 @@ const TIME_LIMIT: Duration = Duration::from_secs(30);
 ///
 /// - A change of the store, its prefix or its schema, or of the label of a downstream or provider key.
 /// - Calls on another engine, and calls that the scenario does not make.
-/// - A variant that the scenario leaves unused, a field that `skip_serializing_if` omits, and the content of a `None` or
-///   an empty collection.
+/// - A variant that the scenario leaves unused, a field that `skip_serializing_if` omits, and the content of a `None`
+///   or an empty collection.
 /// - Values that the scenario does not have, such as one that no longer fits a narrower integer. Give each argument a
 ///   different value, or swapping two goes unnoticed.
 /// - A variant that a call returns instead of the one in its line. Add a call with another key for it.

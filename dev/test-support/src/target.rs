@@ -7,7 +7,8 @@ use std::sync::LazyLock;
 
 /// Returns the directory of this build's programs, such as `target/debug`.
 ///
-/// Cargo reports it from its configuration and environment, so set `CARGO_TARGET_DIR` instead of passing `--target-dir`.
+/// Cargo reports it from its configuration and environment, so set `CARGO_TARGET_DIR` instead of passing
+/// `--target-dir`.
 ///
 /// # Panics
 ///

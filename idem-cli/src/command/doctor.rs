@@ -29,7 +29,8 @@ const PAYMENTS: &str = "payments";
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  idem doctor --require payments\n  idem doctor --require full_memory,server_crash")]
 pub(crate) struct Args {
-    /// Exit with code 5 unless records are known to survive these faults, or for `payments`, unless the store accepts them
+    /// Exit with code 5 unless records are known to survive these faults, or for `payments`, unless the store accepts
+    /// them
     #[arg(long, value_name = "FAULTS", value_delimiter = ',')]
     #[arg(value_parser = PossibleValuesParser::new(Fault::ALL.iter().map(|fault| fault.as_str()).chain([PAYMENTS])))]
     require: Vec<String>,

@@ -10,15 +10,15 @@ use crate::record::Fence;
 pub(crate) struct Generation {
     /// The number of the current key, or in a mark, of the failed one. A finding does not use it.
     pub(crate) number: u32,
-    /// In a counter, the fencing token up to which declines and findings have been applied. In a mark, that of the failed
-    /// attempt, and in a finding, its own.
+    /// In a counter, the fencing token up to which declines and findings have been applied. In a mark, that of the
+    /// failed attempt, and in a finding, its own.
     pub(crate) fence: u64,
 }
 
 /// A counter as an attempt has written it, before a request with a key other than the first.
 ///
-/// If that request leaves the call blocked, a lookup needs the key's number however late it comes. The counter therefore
-/// has a horizon whenever the call's own record does.
+/// If that request leaves the call blocked, a lookup needs the key's number however late it comes. The counter
+/// therefore has a horizon whenever the call's own record does.
 pub(crate) struct SentCounter {
     pub(crate) identity: Identity,
     pub(crate) fence: Fence,

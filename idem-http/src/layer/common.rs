@@ -68,8 +68,8 @@ impl<N> IdempotencyLayer<N> {
     /// let layer = IdempotencyLayer::shared(&Engine::in_memory()).name("api").policy(policy);
     /// ```
     ///
-    /// Under every crash policy, the record of a crashed request lasts for at least seven days, even if the retention is
-    /// shorter. A blocked key stays blocked until it is resolved.
+    /// Under every crash policy, the record of a crashed request lasts for at least seven days, even if the retention
+    /// is shorter. A blocked key stays blocked until it is resolved.
     ///
     /// # Responses that contain secrets
     ///
