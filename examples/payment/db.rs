@@ -62,18 +62,6 @@ impl Payments {
         Ok(())
     }
 
-    /// Returns whether the order has a pending row whose total is not `cents`.
-    pub(super) async fn has_other_total(
-        &self,
-        order: &str,
-        cents: i64,
-    ) -> Result<bool, PayError> {
-        let sql =
-            "SELECT EXISTS (SELECT FROM pending WHERE order_id = $1 AND cents <> $2)";
-        let query = sqlx::query_scalar(sql).bind(order).bind(cents);
-        Ok(query.fetch_one(&self.db).await?)
-    }
-
     /// Returns a row that is due, and postpones it by its age, but by an hour at most.
     pub(super) async fn next_pending(&self) -> Result<Option<Pending>, PayError> {
         let sql = "

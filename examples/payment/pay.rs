@@ -27,7 +27,7 @@ impl Payments {
             self.add_pending(order, row.cents).await?; // a new row for each try
         }
         let mut charged = self.charge(order, &row, card).await;
-        if self.forget_former_total(order, row.cents, &charged).await? {
+        if self.forget_former_total(order, &charged).await? {
             charged = self.charge(order, &row, card).await;
         }
         let receipt = charged?;

@@ -4,6 +4,7 @@ use idem::admin::{Expected, InspectReply, Key, Status};
 use idem::{Engine, ErrorKind, Identity};
 use sqlx::PgPool;
 
+use super::job::LATEST_CHARGE;
 use super::stubs::{MailError, Mailer, Provider};
 
 /// Clones share the pool and the clients.
@@ -57,19 +58,15 @@ impl Payments {
         order.to_owned()
     }
 
-    /// Frees the key of `charge` if it has failed only because an earlier try, which
-    /// charged nothing, had another total. Returns whether to call it again.
+    /// Frees the key of `charge` if it has failed because an earlier try had another
+    /// total, and that try can no longer charge. Returns whether to call it again.
     pub(super) async fn forget_former_total(
         &self,
         order: &str,
-        cents: i64,
         charged: &Result<String, PayError>,
     ) -> Result<bool, PayError> {
         let Err(PayError::Idem(error)) = charged else { return Ok(false) };
-        // A try keeps its pending row for as long as it can have charged.
-        if error.kind() != ErrorKind::Mismatch
-            || self.has_other_total(order, cents).await?
-        {
+        if error.kind() != ErrorKind::Mismatch {
             return Ok(false);
         }
         let key = Key::of(order).expect("`pay` has accepted this key");
@@ -80,7 +77,10 @@ impl Payments {
         };
         let expected = match known.status {
             Status::Released => Expected::Released(known.fence),
-            Status::Crashed | Status::Unknown => Expected::Unknown(known.fence),
+            // If that try has charged, the lookup finds it by now.
+            Status::Crashed | Status::Unknown if known.age() >= LATEST_CHARGE => {
+                Expected::Unknown(known.fence)
+            }
             _ => return Ok(false),
         };
         engine.amend(&identity, expected).forget().await?;

@@ -3,7 +3,8 @@
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Instant;
 
-use idem::ErrorKind;
+use idem::store::record::Record;
+use idem::{ErrorKind, Fence};
 
 use crate::clients::Status;
 use crate::shop::{CENTS, Shop, eventually, kind, only_charged, paid, untouched};
@@ -89,6 +90,16 @@ async fn a_cart_can_change_after_a_failure_that_charged_nothing() {
     assert_eq!(shop.books("a").await, (vec![3900], vec![3900], true));
 }
 
+/// Makes the only try of `charge` start six minutes earlier, which its fencing token shows.
+async fn backdate_charge(shop: &Shop) {
+    let select = sqlx::query_scalar("SELECT record FROM idem_records WHERE identity LIKE 'payments.charge:%'");
+    let bytes: Vec<u8> = select.fetch_one(&shop.db).await.unwrap();
+    let mut record = Record::from_bytes(&bytes.into()).unwrap();
+    record.fence = Fence::new(record.fence.get() - 360_000_000);
+    let update = sqlx::query("UPDATE idem_records SET record = $1 WHERE identity LIKE 'payments.charge:%'");
+    update.bind(record.to_bytes().to_vec()).execute(&shop.db).await.unwrap();
+}
+
 /// The job has deleted the row, but the record of `charge` is still unknown, as after a power loss in the store.
 #[tokio::test]
 async fn a_cart_can_change_while_the_record_of_a_settled_try_blocks_the_key() {
@@ -96,6 +107,7 @@ async fn a_cart_can_change_while_the_record_of_a_settled_try_blocks_the_key() {
         let Some(shop) = Shop::start().await else { return };
         shop.pay("a", "dropped").await.unwrap_err();
         shop.run("DELETE FROM pending; UPDATE orders SET cents = 3900").await;
+        backdate_charge(&shop).await;
         if is_charged {
             shop.mock.add("a", 3900, Status::Succeeded);
         }
@@ -105,11 +117,10 @@ async fn a_cart_can_change_while_the_record_of_a_settled_try_blocks_the_key() {
 }
 
 #[tokio::test]
-async fn a_changed_total_frees_no_key_whose_try_is_pending() {
+async fn a_changed_total_frees_no_key_whose_try_can_still_charge() {
     let Some(shop) = Shop::start().await else { return };
-    shop.unlock_totals().await;
     shop.pay("a", "dropped").await.unwrap_err();
-    shop.run("UPDATE orders SET cents = 3900").await;
+    shop.run("DELETE FROM pending; UPDATE orders SET cents = 3900").await;
     assert_eq!(kind(shop.pay("a", "visa").await), ErrorKind::Mismatch);
     assert_eq!((shop.blocked().await, shop.books("a").await), (vec!["a".to_owned()], untouched()));
 }
