@@ -10,7 +10,6 @@ use idem::store::protocol::{Found, InspectReply};
 use crate::backend::Backend;
 use crate::error::is_denial;
 use crate::output::Output;
-use crate::summary;
 
 /// The shortest time for which the number of a provider key is stored.
 const NUMBERS_TTL: Duration = Duration::from_hours(14 * 24);
@@ -45,7 +44,7 @@ impl<'a> Downstream<'a> {
         if !self.is_denied.get() {
             match self.backend.engine.provider_key(identity, label).await {
                 Ok(key) => {
-                    let is_old = summary::known(reply).is_some_and(|it| it.is_unresolved() && it.age() >= NUMBERS_TTL);
+                    let is_old = matches!(reply, InspectReply::Known(known) if known.is_unresolved() && known.age() >= NUMBERS_TTL);
                     self.is_uncertain.update(|was| was || (is_old && key == identity.downstream_key(label)));
                     return Ok(Some(DownstreamKey(Some(key))));
                 }
