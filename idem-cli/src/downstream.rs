@@ -44,8 +44,9 @@ impl<'a> Downstream<'a> {
         if !self.is_denied.get() {
             match self.backend.engine.provider_key(identity, label).await {
                 Ok(key) => {
-                    let is_old = matches!(reply, InspectReply::Known(known) if known.is_unresolved() && known.age() >= NUMBERS_TTL);
-                    self.is_uncertain.update(|was| was || (is_old && key == identity.downstream_key(label)));
+                    if may_outlast_its_number(reply) && key == identity.downstream_key(label) {
+                        self.is_uncertain.set(true);
+                    }
                     return Ok(Some(DownstreamKey(Some(key))));
                 }
                 Err(error) if is_denial(&error) => self.is_denied.set(true),
@@ -77,4 +78,8 @@ impl<'a> Downstream<'a> {
             );
         }
     }
+}
+
+fn may_outlast_its_number(reply: &InspectReply) -> bool {
+    matches!(reply, InspectReply::Known(known) if known.is_unresolved() && known.age() >= NUMBERS_TTL)
 }
