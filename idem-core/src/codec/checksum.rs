@@ -17,7 +17,7 @@ use serde::ser::{
     SerializeTupleStruct, SerializeTupleVariant, Serializer,
 };
 
-use self::hash::{hash, mix, unordered_hash};
+use self::hash::{fold, hash, mix, unordered_hash};
 use super::fraction::Fraction;
 
 /// The name of a type, field or variant.
@@ -97,16 +97,15 @@ enum Kind {
     Named,
 }
 
-/// Adds the part at `position` to `sums`.
+/// Adds the part at `position` to `sums`. One is created for each part, so it is small enough to be passed in registers.
 struct Walker<'a, 'p> {
     sums: &'a mut Sums<'p>,
     position: u64,
-    field: Option<Field>,
 }
 
 impl<'a, 'p> Walker<'a, 'p> {
     fn new(sums: &'a mut Sums<'p>) -> Self {
-        Self { sums, position: 0, field: None }
+        Self { sums, position: 0 }
     }
 
     #[inline]
@@ -114,7 +113,7 @@ impl<'a, 'p> Walker<'a, 'p> {
         let hash = mix(self.position.wrapping_add(kind as u64), content);
         self.sums.total = self.sums.total.wrapping_add(hash);
         if let Some(parts) = &mut self.sums.parts {
-            add_part(parts, self.position, self.field, hash);
+            add_part(parts, self.position, hash);
         }
     }
 
@@ -142,11 +141,23 @@ impl<'a, 'p> Walker<'a, 'p> {
     }
 }
 
-#[cold]
-fn add_part(parts: &mut Parts, position: u64, field: Option<Field>, hash: u64) {
+/// Returns the part at `position`, which is created inside `field` if it is new.
+fn part_at(parts: &mut Parts, position: u64, field: Option<Field>) -> &mut Part {
     let index = parts.len();
-    let part = parts.entry(position).or_insert(Part { sum: 0, fractions: Vec::new(), field, index });
+    parts.entry(position).or_insert(Part { sum: 0, fractions: Vec::new(), field, index })
+}
+
+#[cold]
+fn add_part(parts: &mut Parts, position: u64, hash: u64) {
+    let part = part_at(parts, position, None);
     part.sum = part.sum.wrapping_add(hash);
+}
+
+/// Creates the part of a member. Unless the member is a `field` itself, it is inside the same one as its `parent`.
+#[cold]
+fn add_member(parts: &mut Parts, parent: u64, position: u64, field: Option<Field>) {
+    let field = field.or_else(|| parts.get(&parent)?.field);
+    part_at(parts, position, field);
 }
 
 /// Implements methods by converting the value for another method, so that a number's width does not matter.
@@ -194,7 +205,7 @@ impl<'a, 'p> Serializer for Walker<'a, 'p> {
 
     #[inline]
     fn serialize_u128(mut self, value: u128) -> Result<(), Error> {
-        self.add(Kind::Integer, hash(&value.to_le_bytes()));
+        self.add(Kind::Integer, fold(value));
         Ok(())
     }
 
@@ -329,7 +340,7 @@ struct Members<'a, 'p> {
 
 impl Members<'_, '_> {
     fn element<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
-        self.member(self.step, self.parent.field, value)
+        self.member(self.step, None, value)
     }
 
     #[inline]
@@ -343,7 +354,10 @@ impl Members<'_, '_> {
     #[inline]
     fn member<T: Serialize + ?Sized>(&mut self, step: u64, field: Option<Field>, value: &T) -> Result<(), Error> {
         let position = mix(self.parent.position, step);
-        value.serialize(Walker { sums: &mut *self.parent.sums, position, field })
+        if let Some(parts) = &mut self.parent.sums.parts {
+            add_member(parts, self.parent.position, position, field);
+        }
+        value.serialize(Walker { sums: &mut *self.parent.sums, position })
     }
 }
 

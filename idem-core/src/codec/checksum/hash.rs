@@ -1,5 +1,7 @@
 //! The hash functions of the checksums.
 
+use rapidhash::v3::{DEFAULT_RAPID_SECRETS, rapidhash_v3_nano_inline};
+
 /// 2^64 divided by the golden ratio.
 const GOLDEN: u64 = 0x9e37_79b9_7f4a_7c15;
 
@@ -12,15 +14,18 @@ pub(super) const fn mix(first: u64, second: u64) -> u64 {
     bits ^ (bits >> 31)
 }
 
-/// Hashes eight bytes at a time. The result must pass through [`mix`] before it is added to a sum.
+/// Hashes bytes. The result must pass through [`mix`] before it is added to a sum.
 #[inline]
-pub(super) fn hash(bytes: &[u8]) -> u64 {
-    let absorb = |state: u64, word: u64| (state.rotate_left(23) ^ word).wrapping_mul(GOLDEN);
-    let (words, rest) = bytes.as_chunks();
-    let state = words.iter().fold(bytes.len() as u64, |state, word| absorb(state, u64::from_le_bytes(*word)));
-    // The last eight bytes include the rest, and take one load.
-    let last = bytes.last_chunk().map(|word| u64::from_le_bytes(*word));
-    absorb(state, last.unwrap_or_else(|| rest.iter().fold(0, |word, byte| word << 8 | u64::from(*byte))))
+pub(super) const fn hash(bytes: &[u8]) -> u64 {
+    rapidhash_v3_nano_inline::<false, false>(bytes, &DEFAULT_RAPID_SECRETS)
+}
+
+/// Folds an integer into 64 bits, which takes no work unless it is negative or wider. Like a [`hash`], the result must
+/// pass through [`mix`].
+#[inline]
+#[expect(clippy::cast_possible_truncation, reason = "each half is used")]
+pub(super) const fn fold(integer: u128) -> u64 {
+    integer as u64 ^ ((integer >> 64) as u64).wrapping_mul(GOLDEN)
 }
 
 pub(super) fn unordered_hash(bytes: &[u8]) -> u64 {
