@@ -10,6 +10,8 @@ use crate::media::MediaType;
 const MAX_INLINE: u8 = 254;
 /// The length byte of an atom that holds a hash instead of its content.
 const HASHED: u8 = 255;
+/// The number of fields from which reading each name only once is worth an allocation.
+const MANY_FIELDS: usize = 32;
 
 pub(super) struct Canonical(Vec<u8>);
 
@@ -78,7 +80,17 @@ impl Canonical {
         self.0.extend_from_slice(&[0; 16]);
         let name = |field: &Range<usize>| (self.atom_at(field.start), field.start);
         let prefix = |field: &Range<usize>| self.prefix_at(field.start);
-        fields.sort_unstable_by(|a, b| prefix(a).cmp(&prefix(b)).then_with(|| name(a).cmp(&name(b))));
+        if fields.len() < MANY_FIELDS {
+            fields.sort_unstable_by(|a, b| prefix(a).cmp(&prefix(b)).then_with(|| name(a).cmp(&name(b))));
+        } else {
+            // Two halves take less memory than a `u128`, which is aligned to 16 bytes.
+            #[expect(clippy::cast_possible_truncation, reason = "each half is used")]
+            let halves = |prefix: u128| ((prefix >> 64) as u64, prefix as u64);
+            fields.sort_by_cached_key(|field| halves(prefix(field)));
+            for tied in fields.chunk_by_mut(|a, b| prefix(a) == prefix(b)) {
+                tied.sort_unstable_by_key(name);
+            }
+        }
 
         // The sorted copy goes after the padding, which leaves room for the head of its atom.
         let sorted = self.len();
