@@ -7,17 +7,22 @@
 //! That costs two round trips, so normally only the first record after a partition is assigned is watched, and the next
 //! automatic commit erases the metadata. If a partition's new owner still finds metadata, the group may be in a crash
 //! loop, so that owner watches every record for a while.
+//!
+//! A broker handles a connection's requests one at a time, so the checkpoints of all partitions are committed in
+//! batches. Otherwise, an assignment of a thousand partitions would wait for three thousand requests.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use rdkafka::consumer::{CommitMode, Consumer};
 use rdkafka::error::KafkaResult;
-use rdkafka::{ClientContext, Offset};
+use rdkafka::topic_partition_list::TopicPartitionListElem;
+use rdkafka::{ClientContext, Offset, TopicPartitionList};
 use tokio::time::timeout;
 
 use super::client::{Client, run_on_thread};
-use super::partitions::{Checkpoint, Receipt};
+use super::partitions::{Checkpoint, Committed, PartitionId, Receipt};
 use crate::history::unix_millis;
 use crate::source::Delivery;
 
@@ -25,31 +30,50 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// One day, which is the default retention. A record that is redelivered later than this runs again.
 const DAY_MILLIS: u64 = 24 * 3600 * 1000;
 
-/// Restores what the partition's previous owner committed, and counts a watched delivery as a crash in advance.
+/// Restores what the partitions' previous owners committed, and counts each watched delivery as a crash in advance.
 pub(super) async fn begin<C: ClientContext + 'static>(
     client: &Arc<Client<C>>,
-    delivery: &mut Delivery<Receipt>,
+    deliveries: &mut [Delivery<Receipt>],
     queue: &str,
 ) {
-    let mut found = None;
-    if delivery.receipt.opens_assignment {
-        let list = delivery.receipt.partition.to_list();
-        let reading = request(client, move |client| {
-            Ok(client.committed_offsets(list, TIMEOUT)?.elements().iter().find_map(|found| match found.offset() {
-                Offset::Offset(offset) => Some(Checkpoint::parse(offset, found.metadata())),
-                _ => None,
-            }))
-        });
-        match reading.await {
-            Some(Some(checkpoint)) => found = checkpoint,
-            Some(None) => warn_if_replaying(&delivery.receipt, queue),
-            None => {}
-        }
+    let mut checkpoints = read_previous(client, deliveries, queue).await;
+    let mut batch = None;
+    for delivery in deliveries.iter_mut().filter(|delivery| delivery.receipt.is_watched) {
+        let previous = checkpoints.as_mut().and_then(|checkpoints| checkpoints.remove(&delivery.receipt.partition));
+        let mut partitions = client.context().shared.lock();
+        partitions.watch(delivery, previous);
+        let Delivery { receipt, crashes, history, .. } = &*delivery;
+        let checkpoint = Checkpoint { offset: receipt.offset, crashes: crashes.saturating_add(1), history: *history };
+        batch = partitions.add_to_batch(receipt, checkpoint).or(batch);
     }
-    client.context().shared.lock().watch(delivery, found);
-    let Delivery { receipt, crashes, history, .. } = &*delivery;
-    let checkpoint = Checkpoint { offset: receipt.offset, crashes: crashes.saturating_add(1), history: *history };
-    commit(client, receipt, checkpoint).await;
+    commit(client, batch).await;
+}
+
+/// Reads the committed offsets of the partitions whose assignment one of `deliveries` opens, and returns the checkpoints
+/// among them.
+async fn read_previous<C: ClientContext + 'static>(
+    client: &Arc<Client<C>>,
+    deliveries: &[Delivery<Receipt>],
+    queue: &str,
+) -> Option<HashMap<PartitionId, Checkpoint>> {
+    let opening = || deliveries.iter().map(|delivery| &delivery.receipt).filter(|receipt| receipt.opens_assignment);
+    opening().next()?;
+    let mut list = TopicPartitionList::new();
+    for Receipt { partition, .. } in opening() {
+        list.add_partition(&partition.topic, partition.index);
+    }
+    let reading = request(client, move |client| {
+        let read = |found: &TopicPartitionListElem<'_>| {
+            let Offset::Offset(offset) = found.offset() else { return None };
+            Some((PartitionId::new(found.topic(), found.partition()), Checkpoint::parse(offset, found.metadata())))
+        };
+        Ok(client.committed_offsets(list, TIMEOUT)?.elements().iter().filter_map(read).collect())
+    });
+    let committed: HashMap<_, _> = reading.await?;
+    for receipt in opening().filter(|receipt| !committed.contains_key(&receipt.partition)) {
+        warn_if_replaying(receipt, queue);
+    }
+    Some(committed.into_iter().filter_map(|(partition, checkpoint)| Some((partition, checkpoint?))).collect())
 }
 
 /// Warns if a partition without a committed offset starts at an old record, as it does after its group was deleted.
@@ -70,16 +94,27 @@ fn warn_if_replaying(Receipt { partition, record, .. }: &Receipt, queue: &str) {
 /// Commits the result of a delivery if it is watched.
 pub(super) async fn settle<C: ClientContext + 'static>(client: &Arc<Client<C>>, receipt: &Receipt, result: Checkpoint) {
     if receipt.is_watched {
-        client.context().shared.lock().set_handover(receipt, result);
-        commit(client, receipt, result).await;
+        let batch = {
+            let mut partitions = client.context().shared.lock();
+            partitions.set_handover(receipt, result);
+            partitions.add_to_batch(receipt, result)
+        };
+        commit(client, batch).await;
     }
 }
 
-async fn commit<C: ClientContext + 'static>(client: &Arc<Client<C>>, receipt: &Receipt, checkpoint: Checkpoint) {
-    if client.context().shared.lock().is_current(receipt) {
-        let list = checkpoint.to_list(&receipt.partition);
-        request(client, move |client| client.commit(&list?, CommitMode::Sync)).await;
-    }
+/// Waits until a batch has been committed. Its first member sends it, once the previous batch has had its reply.
+async fn commit<C: ClientContext + 'static>(client: &Arc<Client<C>>, batch: Option<Committed>) {
+    let Some(committed) = batch else { return };
+    let shared = &client.context().shared;
+    let send = async || {
+        let _sending = shared.sending.lock().await;
+        let checkpoints = shared.lock().take_batch();
+        if !checkpoints.is_empty() {
+            request(client, move |client| client.commit(&Checkpoint::list(checkpoints)?, CommitMode::Sync)).await;
+        }
+    };
+    committed.get_or_init(send).await;
 }
 
 /// Runs a blocking request. A failed request only makes a crash count inexact, so it does not hold up the record.

@@ -1,13 +1,13 @@
 //! Buffers the assigned partitions and hands out one record of each at a time.
 
 use std::collections::{BTreeSet, HashMap};
-use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use std::{fmt, mem};
 
 use rdkafka::error::{KafkaError, KafkaResult};
 use rdkafka::{Offset, TopicPartitionList};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, OnceCell};
 use tokio::time::Instant;
 
 use super::blockage::Blockage;
@@ -53,13 +53,25 @@ impl Checkpoint {
         Some(Self { offset, crashes: crashes.parse().ok()?, history: History::parse(history)? })
     }
 
-    pub(super) fn to_list(self, partition: &PartitionId) -> KafkaResult<TopicPartitionList> {
+    pub(super) fn list(checkpoints: impl IntoIterator<Item = (PartitionId, Self)>) -> KafkaResult<TopicPartitionList> {
         let mut list = TopicPartitionList::new();
-        let mut element = list.add_partition(&partition.topic, partition.index);
-        element.set_offset(Offset::Offset(self.offset))?;
-        element.set_metadata(format!("idem {} {}", self.crashes, self.history));
+        for (partition, Self { offset, crashes, history }) in checkpoints {
+            let mut element = list.add_partition(&partition.topic, partition.index);
+            element.set_offset(Offset::Offset(offset))?;
+            element.set_metadata(format!("idem {crashes} {history}"));
+        }
         Ok(list)
     }
+}
+
+/// Set once the commit of a batch has ended, whether or not it succeeded.
+pub(super) type Committed = Arc<OnceCell<()>>;
+
+/// The checkpoints that wait for the next commit.
+#[derive(Default)]
+struct Batch {
+    checkpoints: HashMap<PartitionId, Checkpoint>,
+    committed: Committed,
 }
 
 /// The state shared by the source, the polling task and the rebalance callback.
@@ -68,6 +80,8 @@ pub(super) struct Shared {
     partitions: Mutex<Partitions>,
     /// Signals that a record may be available.
     pub(super) changed: Notify,
+    /// Held while a batch of checkpoints is being committed, so that the next one can grow.
+    pub(super) sending: tokio::sync::Mutex<()>,
 }
 
 impl Shared {
@@ -85,6 +99,7 @@ pub(super) struct Partitions {
     /// The partitions that wait to retry a record, by when they may.
     delayed: BTreeSet<(Instant, PartitionId)>,
     last_sequence: u64,
+    batch: Batch,
     /// When the first assignment arrived or, with `group.protocol=consumer`, the cluster first replied.
     pub(super) joined_at: Option<Instant>,
     pub(super) fatal: Option<KafkaError>,
@@ -161,6 +176,8 @@ impl Partitions {
     pub(super) fn revoke(&mut self, partition: &PartitionId) -> Option<Checkpoint> {
         let (id, revoked) = self.assigned.remove_entry(partition)?;
         self.reserve.remove(&revoked.buffer);
+        // A later commit would overwrite the new owner's offset.
+        self.batch.checkpoints.remove(partition);
         match revoked.retry_at {
             Some(at) => self.delayed.remove(&(at, id)),
             None => self.ready.remove(&(revoked.sequence, id)),
@@ -174,6 +191,7 @@ impl Partitions {
         self.reserve = Reserve::default();
         self.ready.clear();
         self.delayed.clear();
+        self.batch.checkpoints.clear();
     }
 
     /// Delivers from the ready partition that was served least recently.
@@ -215,6 +233,18 @@ impl Partitions {
         if let Some(partition) = current(&mut self.assigned, receipt) {
             partition.handover = Some(checkpoint);
         }
+    }
+
+    /// Adds a checkpoint to the next commit. Returns `None` if its partition has been revoked since the delivery.
+    pub(super) fn add_to_batch(&mut self, receipt: &Receipt, checkpoint: Checkpoint) -> Option<Committed> {
+        current(&mut self.assigned, receipt)?;
+        self.batch.checkpoints.insert(receipt.partition.clone(), checkpoint);
+        Some(Arc::clone(&self.batch.committed))
+    }
+
+    /// Returns the checkpoints that wait for a commit, and starts a new batch.
+    pub(super) fn take_batch(&mut self) -> HashMap<PartitionId, Checkpoint> {
+        mem::take(&mut self.batch).checkpoints
     }
 
     pub(super) fn is_current(&mut self, receipt: &Receipt) -> bool {
@@ -334,6 +364,24 @@ mod tests {
             assert!(!partitions.have_room());
             partitions.revoke(&id());
             assert!(partitions.have_room() && partitions.ready.is_empty() && partitions.delayed.is_empty());
+        }
+    }
+
+    #[test]
+    fn a_checkpoint_is_not_committed_once_its_partition_is_given_up() {
+        let revoke = |partitions: &mut Partitions| _ = partitions.revoke(&id());
+        for (give_up, left) in [(revoke as fn(&mut _), 1), (Partitions::abandon, 0)] {
+            let mut partitions = Partitions::default();
+            for partition in [id(), PartitionId::new("q", 4)] {
+                partitions.push(&partition, 0, record(1));
+            }
+            let deliveries = deliver_all(&mut partitions);
+            for delivery in &deliveries {
+                assert!(partitions.add_to_batch(&delivery.receipt, Checkpoint::default()).is_some());
+            }
+            give_up(&mut partitions);
+            assert!(partitions.add_to_batch(&deliveries[0].receipt, Checkpoint::default()).is_none());
+            assert_eq!(partitions.take_batch().len(), left);
         }
     }
 

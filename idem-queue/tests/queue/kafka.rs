@@ -6,6 +6,7 @@ pub(crate) mod access;
 pub(crate) mod apache;
 mod backlogs;
 mod blockage;
+mod checkpoints;
 mod codecs;
 mod compaction;
 mod faults;
