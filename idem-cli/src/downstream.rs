@@ -62,6 +62,11 @@ impl<'a> Downstream<'a> {
         reads.buffered(self.backend.concurrency()).try_collect().await
     }
 
+    /// Returns whether a later key may have been sent than one that was returned.
+    pub(crate) fn is_uncertain(&self) -> bool {
+        self.is_uncertain.get()
+    }
+
     /// Says why keys were not printed or may be wrong, if that happened.
     pub(crate) fn explain(&self, out: &Output) {
         if self.is_uncertain.get() {

@@ -86,6 +86,7 @@ pub(crate) async fn run(args: &Args, backend: &Backend, out: &mut Output) -> Res
     let hint = if args.result { "" } else { " (print it with --result)" };
     let size = result_bytes.map_or_else(|| "none".to_owned(), |bytes| format!("{bytes} bytes{hint}"));
     let key_row = downstream_key.zip(args.downstream.as_ref()).map(|(DownstreamKey(key), name)| match key {
+        Some(key) if downstream.is_uncertain() => ("First key", format!("{key} to {name}")),
         Some(key) if key == id.downstream_key(name) => ("Sent as", format!("{key} to {name}")),
         // A key that has changed after a decline may not have been sent yet.
         Some(key) => ("Latest key", format!("{key} to {name}")),

@@ -59,9 +59,11 @@ fn the_first_key_of_an_old_blocked_record_comes_with_a_note() {
     let notes =
         || commands.map(|it| shell.exits(0, &format!("idem {it} --downstream bank")).contains("followed by -1"));
     assert_eq!(notes(), [false; 4]);
+    shell.prints(0, "idem show pay::a --downstream bank", "Sent as");
     // The fencing token is the time of the attempt, and this is one microsecond after 1970 began.
     server.accepts(&["SETRANGE", "idem:{pay::a}", "4", "----------0"]).unwrap();
     assert_eq!(notes(), [true; 4]);
+    shell.prints(0, "idem show pay::a --downstream bank", "First key");
 }
 
 #[test]
