@@ -24,7 +24,7 @@
 //!         match self {
 //!             Self::Paid { order: field_0, cents: field_1, .. } => {
 //!                 let rest = rest.nested(field_0);
-//!                 rest.fields(|rest| rest.field("cents", field_1))
+//!                 rest.fields(|rest| rest.field::<u64>("cents", field_1))
 //!             }
 //!             Self::Closed { .. } => rest.fields(|rest| rest),
 //!         }
@@ -114,8 +114,9 @@ fn fingerprint_arm(krate: &Path, shape: &Shape) -> TokenStream {
     let fields = shape.fingerprinted.as_ref().map(|fields| {
         let fields = fields.iter().map(|field| {
             let name = field.name();
-            let local = &field.local;
-            quote_spanned!(mixed_site=> .field(#name, #local))
+            let Field { local, ty, .. } = field;
+            // The diagnostic for a type without `Serialize` points at these tokens of the user's.
+            quote_spanned!(mixed_site=> .field::<#ty>(#name, #local))
         });
         quote_spanned!(mixed_site=> .fields(|__idem_rest| __idem_rest #(#fields)*))
     });
