@@ -5,7 +5,7 @@ mod expand;
 
 use std::collections::HashSet;
 
-use proc_macro2::{Span, TokenStream};
+use proc_macro2::TokenStream;
 use quote::{format_ident, quote};
 use syn::ext::IdentExt;
 use syn::spanned::Spanned;
@@ -140,8 +140,8 @@ fn marked(fields: &Fields) -> Result<Vec<(Field, Mark)>> {
             Some(ident) => Member::Named(ident.clone()),
             None => Member::Unnamed(Index { index: u32::try_from(position).unwrap_or(u32::MAX), span: field.span() }),
         };
-        let type_span = field.ty.span().resolved_at(Span::mixed_site());
-        let local = format_ident!("__idem_field_{position}", span = type_span);
+        // The compiler would move an error from a token with the macro's hygiene to the derive's name.
+        let local = format_ident!("__idem_field_{position}", span = field.ty.span());
         Ok((Field { member, local, ty: field.ty.clone() }, FieldAttrs::parse(&field.attrs)?.mark()?))
     });
     members.collect()

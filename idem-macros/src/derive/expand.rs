@@ -24,7 +24,7 @@
 //!         match self {
 //!             Self::Paid { order: field_0, cents: field_1, .. } => {
 //!                 let rest = rest.nested(field_0);
-//!                 rest.fields(|rest| rest.field::<u64>("cents", field_1))
+//!                 rest.fields(|rest| rest.field("cents", field_1))
 //!             }
 //!             Self::Closed { .. } => rest.fields(|rest| rest),
 //!         }
@@ -38,6 +38,7 @@
 
 use proc_macro2::{Span, TokenStream};
 use quote::{ToTokens, quote, quote_spanned};
+use syn::spanned::Spanned;
 use syn::{Generics, Ident, Path, WherePredicate, parse_quote_spanned};
 
 use super::{Derived, Field, Shape};
@@ -114,9 +115,8 @@ fn fingerprint_arm(krate: &Path, shape: &Shape) -> TokenStream {
     let fields = shape.fingerprinted.as_ref().map(|fields| {
         let fields = fields.iter().map(|field| {
             let name = field.name();
-            let Field { local, ty, .. } = field;
-            // The diagnostic for a type without `Serialize` points at these tokens of the user's.
-            quote_spanned!(mixed_site=> .field::<#ty>(#name, #local))
+            let local = &field.local;
+            quote_spanned!(mixed_site=> .field(#name, #local))
         });
         quote_spanned!(mixed_site=> .fields(|__idem_rest| __idem_rest #(#fields)*))
     });
@@ -138,12 +138,12 @@ fn bounds(derived: &Derived) -> Vec<WherePredicate> {
     };
     let keys = derived.shapes.iter().flat_map(|shape| &shape.key).filter(is_generic).map(|field| {
         let ty = &field.ty;
-        parse_quote_spanned!(field.local.span()=> #ty: #krate::IdempotencyKey)
+        parse_quote_spanned!(ty.span().resolved_at(Span::mixed_site())=> #ty: #krate::IdempotencyKey)
     });
     let fingerprinted = derived.shapes.iter().flat_map(|shape| shape.fingerprinted.iter().flatten()).filter(is_generic);
     let fingerprinted = fingerprinted.map(|field| {
         let ty = &field.ty;
-        parse_quote_spanned!(field.local.span()=> #ty: #krate::__private::Argument)
+        parse_quote_spanned!(ty.span().resolved_at(Span::mixed_site())=> #ty: #krate::__private::Argument)
     });
     keys.chain(fingerprinted).collect()
 }

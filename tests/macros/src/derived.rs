@@ -83,3 +83,15 @@ pub enum Target {
     /// All users.
     All,
 }
+
+/// A field whose type triggers a lint. The `allow` does not reach the expansion, which must not repeat the type.
+#[derive(Debug, IdempotencyKey)]
+#[allow(unused_parens)]
+#[rustfmt::skip]
+pub struct Parenthesized {
+    /// The key.
+    #[idem(key)]
+    pub order: OrderId,
+    /// The amount.
+    pub cents: (u64),
+}
