@@ -34,7 +34,7 @@ pub(super) struct Part {
     sum: u64,
     /// The numbers at this position that may have rounding noise, in ascending order. `sum` only counts them.
     fractions: Vec<Fraction>,
-    /// The innermost struct field that contains the position.
+    /// The innermost struct field that contains the position. If several types share the position, it is the latest.
     pub(super) field: Option<Field>,
     /// The number of positions that were serialized before this one.
     pub(super) index: usize,
@@ -141,23 +141,23 @@ impl<'a, 'p> Walker<'a, 'p> {
     }
 }
 
-/// Returns the part at `position`, which is created inside `field` if it is new.
-fn part_at(parts: &mut Parts, position: u64, field: Option<Field>) -> &mut Part {
+/// Returns the part at `position`, and creates it if it is new.
+fn part_at(parts: &mut Parts, position: u64) -> &mut Part {
     let index = parts.len();
-    parts.entry(position).or_insert(Part { sum: 0, fractions: Vec::new(), field, index })
+    parts.entry(position).or_insert(Part { sum: 0, fractions: Vec::new(), field: None, index })
 }
 
 #[cold]
 fn add_part(parts: &mut Parts, position: u64, hash: u64) {
-    let part = part_at(parts, position, None);
+    let part = part_at(parts, position);
     part.sum = part.sum.wrapping_add(hash);
 }
 
-/// Creates the part of a member. Unless the member is a `field` itself, it is inside the same one as its `parent`.
+/// Enters a member's position. Unless the member is a `field` itself, it is inside the same one as its `parent`.
 #[cold]
 fn add_member(parts: &mut Parts, parent: u64, position: u64, field: Option<Field>) {
     let field = field.or_else(|| parts.get(&parent)?.field);
-    part_at(parts, position, field);
+    part_at(parts, position).field = field;
 }
 
 /// Implements methods by converting the value for another method, so that a number's width does not matter.

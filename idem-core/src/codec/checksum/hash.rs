@@ -14,14 +14,15 @@ pub(super) const fn mix(first: u64, second: u64) -> u64 {
     bits ^ (bits >> 31)
 }
 
-/// Hashes bytes. The result must pass through [`mix`] before it is added to a sum.
+/// Hashes bytes.
 #[inline]
 pub(super) const fn hash(bytes: &[u8]) -> u64 {
-    rapidhash_v3_nano_inline::<false, false>(bytes, &DEFAULT_RAPID_SECRETS)
+    // The first parameter enables the final step, without which "10" and "100" have the same hash.
+    rapidhash_v3_nano_inline::<true, false>(bytes, &DEFAULT_RAPID_SECRETS)
 }
 
-/// Folds an integer into 64 bits, which takes no work unless it is negative or wider. Like a [`hash`], the result must
-/// pass through [`mix`].
+/// Folds an integer into 64 bits, which takes no work unless it is negative or wider. The result must pass through
+/// [`mix`] before it is added to a sum.
 #[inline]
 #[expect(clippy::cast_possible_truncation, reason = "each half is used")]
 pub(super) const fn fold(integer: u128) -> u64 {
@@ -30,4 +31,20 @@ pub(super) const fn fold(integer: u128) -> u64 {
 
 pub(super) fn unordered_hash(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0, |sum, byte| sum.wrapping_add(mix(0, u64::from(*byte))))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+
+    use super::hash;
+
+    #[test]
+    fn similar_strings_have_different_hashes() {
+        let numbers = (0..100_000).map(|number| number.to_string());
+        let runs = (0..300).flat_map(|length| ["\0", "A", "0"].map(|text| text.repeat(length)));
+        let texts: HashSet<_> = numbers.chain(runs).collect();
+        let hashes: HashSet<_> = texts.iter().map(|text| hash(text.as_bytes())).collect();
+        assert_eq!(hashes.len(), texts.len());
+    }
 }

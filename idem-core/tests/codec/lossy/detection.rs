@@ -354,3 +354,27 @@ async fn a_map_whose_key_changes_is_lossy() {
     is_exact(totals("EUR")).await;
     is_lossy(totals("eur"), Some("Holder.held")).await;
 }
+
+#[tokio::test]
+async fn a_string_that_changes_only_in_length_is_lossy() {
+    #[derive(Clone, Serialize, Deserialize)]
+    struct Limit {
+        #[serde(skip_deserializing, default = "thousand")]
+        cents: String,
+    }
+    fn thousand() -> String {
+        "1000".to_owned()
+    }
+    is_exact(Limit { cents: thousand() }).await;
+    is_lossy(Limit { cents: "10000".to_owned() }, Some("Limit.cents")).await;
+}
+
+#[tokio::test]
+async fn lost_elements_are_reported_in_their_own_type_if_another_has_a_field_of_that_name() {
+    #[derive(Clone, Serialize, Deserialize)]
+    struct Upload {
+        #[serde(skip_deserializing)]
+        held: Vec<u8>,
+    }
+    is_lossy((Holder { held: 1 }, Upload { held: vec![1] }, Holder { held: 2 }), Some("Upload.held")).await;
+}
