@@ -27,6 +27,8 @@ use crate::history::unix_millis;
 use crate::source::Delivery;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a batch waits for the reply to the previous one, so that their timeouts don't add up during an outage.
+const MAX_LINGER: Duration = Duration::from_millis(250);
 /// One day, which is the default retention. A record that is redelivered later than this runs again.
 const DAY_MILLIS: u64 = 24 * 3600 * 1000;
 
@@ -104,11 +106,13 @@ pub(super) async fn settle<C: ClientContext + 'static>(client: &Arc<Client<C>>, 
 }
 
 /// Waits until a batch has been committed. Its first member sends it, once the previous batch has had its reply.
+///
+/// That wait only lets the batch grow. A partition's commits stay in order because its delivery awaits each of them.
 async fn commit<C: ClientContext + 'static>(client: &Arc<Client<C>>, batch: Option<Committed>) {
     let Some(committed) = batch else { return };
     let shared = &client.context().shared;
     let send = async || {
-        let _sending = shared.sending.lock().await;
+        let _sending = timeout(MAX_LINGER, shared.sending.lock()).await;
         let checkpoints = shared.lock().take_batch();
         if !checkpoints.is_empty() {
             request(client, move |client| client.commit(&Checkpoint::list(checkpoints)?, CommitMode::Sync)).await;

@@ -1,4 +1,4 @@
-//! The commits that count crashes, on a topic with many partitions.
+//! The batches of commits that count crashes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -10,7 +10,8 @@ use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::producer::{FutureProducer, FutureRecord};
 
 use super::apache::{Apache, CONSUMER, SERVER};
-use super::started;
+use super::{Mock, started};
+use crate::suite::Broker;
 use crate::{ms, until};
 
 /// Counts the requests that read or commit offsets, in librdkafka's debug log.
@@ -63,4 +64,29 @@ async fn partitions_share_their_requests_and_keep_their_own_crash_counts() {
     assert_eq!(found, [(&b"held"[..], 1); 20]);
     // Each batch takes a read and a commit. The others acknowledge, or are librdkafka's own.
     assert!((3..=2 * batches + 10).contains(&requests.load(Relaxed)), "{requests:?} for {batches} batches");
+}
+
+#[tokio::test]
+async fn a_commit_without_a_reply_does_not_hold_up_the_next_until_it_times_out() {
+    let mut broker = Mock::start().await;
+    let producer: FutureProducer = broker.config.create().unwrap();
+    let record = |partition| FutureRecord::<(), str>::to("q").partition(partition).payload("1");
+    try_join_all([0, 1].map(|partition| producer.send(record(partition), ms(30_000)))).await.unwrap();
+
+    let requests = Arc::<AtomicUsize>::default();
+    let config = broker.config.set("auto.commit.interval.ms", "600000");
+    config.set("debug", "protocol").set_log_level(RDKafkaLogLevel::Debug);
+    let mut source = Kafka::with_context(config, "q", Requests(Arc::clone(&requests))).unwrap();
+    source.start(2).await.unwrap();
+    let (deliveries, _) = receive(&source, 2).await;
+    broker.cluster.broker_round_trip_time(1, ms(30_000)).unwrap();
+    requests.store(0, Relaxed);
+
+    let both_are_sent = until(async || requests.load(Relaxed) >= 2);
+    tokio::select! {
+        biased;
+        _ = source.ack(&deliveries[0]) => panic!("the first commit has ended before the second was sent"),
+        _ = source.ack(&deliveries[1]) => panic!("the second commit has ended without a reply"),
+        () = both_are_sent => {}
+    }
 }
