@@ -21,8 +21,8 @@ pub(crate) struct Args {
     /// Use fewer and shorter rounds, as a smoke test
     #[arg(long)]
     quick: bool,
-    /// Run only this section (overhead, alternatives, http, sizes, compression, durability, postgres, sqlite, queues,
-    /// bursts, listing); can be repeated
+    /// Run only this section (overhead, alternatives, http, sizes, encoding, compression, durability, postgres, sqlite,
+    /// queues, bursts, listing); can be repeated
     #[arg(long, value_name = "SECTION")]
     only: Vec<String>,
     /// Use this server from conda-forge instead of the installed Redis

@@ -15,6 +15,7 @@ mod contenders;
 mod deduplicate;
 mod durability;
 mod effect;
+mod encoding;
 mod failure;
 mod far;
 mod http;
@@ -90,6 +91,8 @@ enum Section {
     Http,
     /// Functions and the layer on larger inputs and results of several shapes, compared with the `idempotent` crate
     Sizes,
+    /// The time that a function spends on the fingerprint and the result of a large call
+    Encoding,
     /// Redis memory and throughput with compressed results
     Compression,
     /// The Redis Streams consumer, compared with a hand-written loop
@@ -144,6 +147,7 @@ fn run(args: &Args) -> Result<(), Failure> {
             Section::Alternatives => render(&alternatives::measure(&runtime, &server, plan)?),
             Section::Http => render(&http::measure(&runtime, &server, plan)?),
             Section::Sizes => render(&sizes::measure(&runtime, &server, plan)?),
+            Section::Encoding => render(&encoding::measure(plan)?),
             Section::Durability => render(&durability::measure(&runtime, plan)?),
             Section::Compression => render(&compression::measure(&runtime, plan)?),
             Section::Postgres => render(&postgres::measure(&runtime, plan)?),
