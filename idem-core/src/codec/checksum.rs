@@ -1,8 +1,8 @@
 //! A serializer that computes checksums of a value, which do not depend on the order of its elements or entries.
 //!
-//! Every part of a value has a *position*: a hash of the field names and map keys that lead to it. All elements of a
-//! sequence share one position, because serde does not tell a set from a list. Each part is hashed with its position,
-//! and the hashes are added up, so their order has no effect.
+//! Every part of a value has a *position*: a hash of the types, field names and map keys that lead to it. All elements
+//! of a sequence share one position, because serde does not tell a set from a list. Each part is hashed with its
+//! position, and the hashes are added up, so their order has no effect.
 //!
 //! The checksums are never stored, and only have to reveal mistakes in a type's definition, so the hash is not
 //! cryptographic.
@@ -34,7 +34,7 @@ pub(super) struct Part {
     sum: u64,
     /// The numbers at this position that may have rounding noise, in ascending order. `sum` only counts them.
     fractions: Vec<Fraction>,
-    /// The innermost struct field that contains the position. If several types share the position, it is the latest.
+    /// The innermost struct field that contains the position.
     pub(super) field: Option<Field>,
     /// The number of positions that were serialized before this one.
     pub(super) index: usize,
@@ -42,7 +42,10 @@ pub(super) struct Part {
 
 impl Part {
     pub(super) fn is_like(&self, other: &Self) -> bool {
-        self.sum == other.sum && self.fractions.iter().zip(&other.fractions).all(|(one, other)| one.is_like(other))
+        // A number in a string adds as much to `sum` as an empty string does.
+        self.sum == other.sum
+            && self.fractions.len() == other.fractions.len()
+            && self.fractions.iter().zip(&other.fractions).all(|(one, other)| one.is_like(other))
     }
 }
 
@@ -129,8 +132,9 @@ impl<'a, 'p> Walker<'a, 'p> {
     /// Adds a compound value, and returns the serializer for its members.
     #[inline]
     fn open(mut self, kind: Kind, name: Name) -> Members<'a, 'p> {
-        self.add(kind, hash(name.as_bytes()));
-        Members { parent: self, name, step: 0 }
+        let step = hash(name.as_bytes());
+        self.add(kind, step);
+        Members { parent: self, name, step }
     }
 
     #[inline]
@@ -334,7 +338,7 @@ struct Members<'a, 'p> {
     parent: Walker<'a, 'p>,
     /// The name of the value's type, if it has one.
     name: Name,
-    /// The hash of the variant or map key that leads to the next element.
+    /// The hash of the type, variant or map key that leads to the next member.
     step: u64,
 }
 
@@ -348,7 +352,7 @@ impl Members<'_, '_> {
         if self.name == JSON_NUMBER {
             return self.element(&number(value)?);
         }
-        self.member(hash(name.as_bytes()), Some((self.name, name)), value)
+        self.member(self.step.wrapping_sub(hash(name.as_bytes())), Some((self.name, name)), value)
     }
 
     #[inline]

@@ -21,12 +21,12 @@ pub(super) const fn hash(bytes: &[u8]) -> u64 {
     rapidhash_v3_nano_inline::<true, false>(bytes, &DEFAULT_RAPID_SECRETS)
 }
 
-/// Folds an integer into 64 bits, which takes no work unless it is negative or wider. The result must pass through
+/// Folds an integer into 64 bits, which takes almost no work unless it is signed or wider. The result must pass through
 /// [`mix`] before it is added to a sum.
 #[inline]
 #[expect(clippy::cast_possible_truncation, reason = "each half is used")]
 pub(super) const fn fold(integer: u128) -> u64 {
-    integer as u64 ^ ((integer >> 64) as u64).wrapping_mul(GOLDEN)
+    integer as u64 ^ mix(0, (integer >> 64) as u64)
 }
 
 pub(super) fn unordered_hash(bytes: &[u8]) -> u64 {
@@ -37,7 +37,7 @@ pub(super) fn unordered_hash(bytes: &[u8]) -> u64 {
 mod tests {
     use std::collections::HashSet;
 
-    use super::hash;
+    use super::{fold, hash};
 
     #[test]
     fn similar_strings_have_different_hashes() {
@@ -46,5 +46,13 @@ mod tests {
         let texts: HashSet<_> = numbers.chain(runs).collect();
         let hashes: HashSet<_> = texts.iter().map(|text| hash(text.as_bytes())).collect();
         assert_eq!(hashes.len(), texts.len());
+    }
+
+    #[test]
+    fn integers_near_powers_of_two_are_folded_differently() {
+        let near_powers = (0..127).flat_map(|exponent| (-3..=3).map(move |offset| (1_i128 << exponent) + offset));
+        let integers: HashSet<_> = near_powers.flat_map(|integer| [integer, -integer]).collect();
+        let folded: HashSet<_> = integers.iter().map(|integer| fold(integer.cast_unsigned())).collect();
+        assert_eq!(folded.len(), integers.len());
     }
 }

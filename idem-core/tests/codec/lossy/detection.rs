@@ -378,3 +378,40 @@ async fn lost_elements_are_reported_in_their_own_type_if_another_has_a_field_of_
     }
     is_lossy((Holder { held: 1 }, Upload { held: vec![1] }, Holder { held: 2 }), Some("Upload.held")).await;
 }
+
+#[tokio::test]
+async fn a_lost_field_is_reported_in_its_own_type_if_another_has_a_field_of_that_name() {
+    #[derive(Clone, Serialize, Deserialize)]
+    struct User {
+        #[serde(skip_deserializing)]
+        held: u64,
+    }
+    is_lossy((User { held: 7 }, Holder { held: 1 }), Some("User.held")).await;
+    is_lossy((Holder { held: 1 }, User { held: 7 }), Some("User.held")).await;
+}
+
+#[tokio::test]
+async fn a_number_in_a_string_that_becomes_empty_is_lossy() {
+    for number in ["100234", "19.99", "-5", "02134", "0"] {
+        is_lossy(Beside { held: (), lost: number.to_owned() }, Some("Beside.lost")).await;
+    }
+    is_exact(Beside { held: vec![String::new(), "19.99".to_owned()], lost: String::new() }).await;
+}
+
+#[tokio::test]
+async fn every_default_is_told_apart_from_the_other_values_of_its_type() {
+    async fn all_are_lost<U: Clone + Default + Serialize>(values: impl IntoIterator<Item = U>) {
+        is_exact(Beside { held: (), lost: U::default() }).await;
+        for lost in values {
+            is_lossy(Beside { held: (), lost }, Some("Beside.lost")).await;
+        }
+    }
+    all_are_lost([true]).await;
+    all_are_lost([1, -1, i64::MIN, i64::MAX]).await;
+    all_are_lost([1.0, -0.5, 1e-9, f64::MIN_POSITIVE]).await;
+    all_are_lost([" ", "\0", ".", "-", "0.0", "-0", "null"].map(String::from)).await;
+    all_are_lost([Some(String::new())]).await;
+    all_are_lost([vec![String::new()], vec!["0".to_owned()]]).await;
+    all_are_lost([BTreeMap::from([(String::new(), ())])]).await;
+    all_are_lost([json!(0), json!(0.0), json!(""), json!("0"), json!(false), json!([]), json!({})]).await;
+}
