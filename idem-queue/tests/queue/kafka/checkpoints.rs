@@ -1,5 +1,6 @@
 //! The batches of commits that count crashes.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
@@ -8,6 +9,7 @@ use idem_queue::{Delivery, Kafka, Source};
 use rdkafka::ClientContext;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::producer::{FutureProducer, FutureRecord};
+use tokio::time::{sleep, timeout};
 
 use super::apache::{Apache, CONSUMER, SERVER};
 use super::{Mock, started};
@@ -67,7 +69,7 @@ async fn partitions_share_their_requests_and_keep_their_own_crash_counts() {
 }
 
 #[tokio::test]
-async fn a_commit_without_a_reply_does_not_hold_up_the_next_until_it_times_out() {
+async fn a_commit_waits_for_the_previous_one_but_their_timeouts_do_not_add_up() {
     let mut broker = Mock::start().await;
     let producer: FutureProducer = broker.config.create().unwrap();
     let record = |partition| FutureRecord::<(), str>::to("q").partition(partition).payload("1");
@@ -82,11 +84,15 @@ async fn a_commit_without_a_reply_does_not_hold_up_the_next_until_it_times_out()
     broker.cluster.broker_round_trip_time(1, ms(30_000)).unwrap();
     requests.store(0, Relaxed);
 
-    let both_are_sent = until(async || requests.load(Relaxed) >= 2);
+    let mut both = pin!(try_join_all(deliveries.iter().map(|delivery| source.ack(delivery))));
+    let first_is_sent = async {
+        until(async || requests.load(Relaxed) > 0).await;
+        sleep(ms(500)).await;
+    };
     tokio::select! {
-        biased;
-        _ = source.ack(&deliveries[0]) => panic!("the first commit has ended before the second was sent"),
-        _ = source.ack(&deliveries[1]) => panic!("the second commit has ended without a reply"),
-        () = both_are_sent => {}
+        _ = &mut both => panic!("the commits have ended without a reply"),
+        () = first_is_sent => assert_eq!(requests.load(Relaxed), 1),
     }
+    tokio::time::pause();
+    timeout(ms(5_000), both).await.expect("the second commit has had a timeout of its own").unwrap();
 }
