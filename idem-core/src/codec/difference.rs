@@ -1,6 +1,7 @@
 //! Compares a result with the value that its duplicates would receive, without requiring `PartialEq`.
 
 use std::any::type_name;
+use std::collections::BTreeSet;
 use std::fmt::Error;
 use std::mem::discriminant;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -8,7 +9,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use serde::Serialize;
 
 use super::EncodeError;
-use super::checksum::{self, Field, Parts, Summable};
+use super::checksum::{self, Field, Part, Parts, Summable};
 
 /// Fails with [`EncodeError::Lossy`] unless `replayed` serializes like `original`.
 pub(super) fn require_equal<T: Serialize>(original: &T, replayed: &T) -> Result<(), EncodeError> {
@@ -62,6 +63,11 @@ fn compare_parts(original: &[Parts; 2], replayed: &[Parts; 2]) -> Comparison {
         !is_alike(before, after) && is_alike(before, before_again) && is_alike(after, after_again)
     };
     let differing = original[0].iter().chain(&replayed[0]).filter(|(position, _)| differs(position));
-    let first = differing.map(|(_, part)| part).min_by_key(|part| (part.field.is_none(), part.index));
+    // If a struct is read as another, all of its fields differ, so prefer one that the other struct lacks.
+    let name = |part: &Part| part.field.map(|(_, name)| name);
+    let gained = replayed[0].iter().filter(|(position, _)| !original[0].contains_key(position));
+    let gained: BTreeSet<_> = gained.map(|(_, part)| name(part)).collect();
+    let rank = |part: &&Part| (part.field.is_none(), gained.contains(&name(part)), part.index);
+    let first = differing.map(|(_, part)| part).min_by_key(rank);
     first.map_or(Comparison::Equal, |part| Comparison::DiffersIn(part.field))
 }

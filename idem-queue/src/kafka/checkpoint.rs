@@ -19,7 +19,7 @@ use rdkafka::consumer::{CommitMode, Consumer};
 use rdkafka::error::KafkaResult;
 use rdkafka::topic_partition_list::TopicPartitionListElem;
 use rdkafka::{ClientContext, Offset, TopicPartitionList};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::timeout;
 
 use super::client::{Client, run_on_thread};
 use super::partitions::{Checkpoint, Committed, PartitionId, Receipt};
@@ -62,7 +62,7 @@ async fn read_previous<C: ClientContext + 'static>(
     for Receipt { partition, .. } in opening() {
         list.add_partition(&partition.topic, partition.index);
     }
-    let reading = request(client, Instant::now() + TIMEOUT, move |client| {
+    let reading = request(client, move |client| {
         let read = |found: &TopicPartitionListElem<'_>| {
             let Offset::Offset(offset) = found.offset() else { return None };
             Some((PartitionId::new(found.topic(), found.partition()), Checkpoint::parse(offset, found.metadata())))
@@ -104,19 +104,14 @@ pub(super) async fn settle<C: ClientContext + 'static>(client: &Arc<Client<C>>, 
 }
 
 /// Waits until a batch has been committed. Its first member sends it, once the previous batch has had its reply.
-///
-/// Commits therefore don't queue up in front of the heartbeats on a slow broker. The wait counts against the batch's
-/// timeout, so that two timeouts don't add up during an outage.
 async fn commit<C: ClientContext + 'static>(client: &Arc<Client<C>>, batch: Option<Committed>) {
     let Some(committed) = batch else { return };
     let shared = &client.context().shared;
     let send = async || {
-        let deadline = Instant::now() + TIMEOUT;
         let _sending = shared.sending.lock().await;
         let checkpoints = shared.lock().take_batch();
         if !checkpoints.is_empty() {
-            request(client, deadline, move |client| client.commit(&Checkpoint::list(checkpoints)?, CommitMode::Sync))
-                .await;
+            request(client, move |client| client.commit(&Checkpoint::list(checkpoints)?, CommitMode::Sync)).await;
         }
     };
     committed.get_or_init(send).await;
@@ -125,11 +120,10 @@ async fn commit<C: ClientContext + 'static>(client: &Arc<Client<C>>, batch: Opti
 /// Runs a blocking request. A failed request only makes a crash count inexact, so it does not hold up the record.
 async fn request<C: ClientContext + 'static, T: Send + 'static>(
     client: &Arc<Client<C>>,
-    deadline: Instant,
     request: impl FnOnce(&Client<C>) -> KafkaResult<T> + Send + 'static,
 ) -> Option<T> {
     let client = Arc::clone(client);
-    let error = match timeout_at(deadline, run_on_thread(move || request(&client))).await {
+    let error = match timeout(TIMEOUT, run_on_thread(move || request(&client))).await {
         Ok(Ok(Ok(reply))) => return Some(reply),
         Ok(Ok(Err(error))) => error.to_string(),
         Ok(Err(error)) => error.to_string(),

@@ -415,3 +415,20 @@ async fn every_default_is_told_apart_from_the_other_values_of_its_type() {
     all_are_lost([BTreeMap::from([(String::new(), ())])]).await;
     all_are_lost([json!(0), json!(0.0), json!(""), json!("0"), json!(false), json!([]), json!({})]).await;
 }
+
+#[tokio::test]
+async fn a_struct_that_is_read_as_a_smaller_one_is_reported_at_the_field_that_it_loses() {
+    #[derive(Clone, Serialize, Deserialize)]
+    struct Paid {
+        held: u64,
+        receipt: String,
+    }
+    #[derive(Clone, Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Payment {
+        Pending(Holder<u64>),
+        Paid(Paid),
+    }
+    is_exact(vec![Payment::Pending(Holder { held: 1 })]).await;
+    is_lossy(vec![Payment::Paid(Paid { held: 1, receipt: "r".to_owned() })], Some("Paid.receipt")).await;
+}
