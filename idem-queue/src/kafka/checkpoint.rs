@@ -104,6 +104,9 @@ pub(super) async fn settle<C: ClientContext + 'static>(client: &Arc<Client<C>>, 
 }
 
 /// Waits until a batch has been committed. Its first member sends it, once the previous batch has had its reply.
+///
+/// Commits therefore don't queue up in front of the heartbeats on a slow broker. A batch's timeout starts only when it
+/// is sent. Otherwise, a suspect could run before its neighbors' counts are reset, and they would share its crashes.
 async fn commit<C: ClientContext + 'static>(client: &Arc<Client<C>>, batch: Option<Committed>) {
     let Some(committed) = batch else { return };
     let shared = &client.context().shared;

@@ -9,7 +9,7 @@ use idem_queue::{Delivery, Kafka, Source};
 use rdkafka::ClientContext;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::producer::{FutureProducer, FutureRecord};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::apache::{Apache, CONSUMER, SERVER};
 use super::{Mock, started};
@@ -69,7 +69,7 @@ async fn partitions_share_their_requests_and_keep_their_own_crash_counts() {
 }
 
 #[tokio::test]
-async fn a_commit_waits_for_the_previous_one_but_their_timeouts_do_not_add_up() {
+async fn a_commit_waits_for_the_previous_one_and_then_has_its_whole_timeout() {
     let mut broker = Mock::start().await;
     let producer: FutureProducer = broker.config.create().unwrap();
     let record = |partition| FutureRecord::<(), str>::to("q").partition(partition).payload("1");
@@ -84,6 +84,7 @@ async fn a_commit_waits_for_the_previous_one_but_their_timeouts_do_not_add_up() 
     broker.cluster.broker_round_trip_time(1, ms(30_000)).unwrap();
     requests.store(0, Relaxed);
 
+    let start = Instant::now();
     let mut both = pin!(try_join_all(deliveries.iter().map(|delivery| source.ack(delivery))));
     let first_is_sent = async {
         until(async || requests.load(Relaxed) > 0).await;
@@ -94,5 +95,6 @@ async fn a_commit_waits_for_the_previous_one_but_their_timeouts_do_not_add_up() 
         () = first_is_sent => assert_eq!(requests.load(Relaxed), 1),
     }
     tokio::time::pause();
-    timeout(ms(5_000), both).await.expect("the second commit has had a timeout of its own").unwrap();
+    both.await.unwrap();
+    assert!(start.elapsed() >= ms(10_000), "each commit waits five seconds for its reply");
 }
