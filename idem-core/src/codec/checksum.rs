@@ -1,8 +1,8 @@
 //! A serializer that computes checksums of a value, which do not depend on the order of its elements or entries.
 //!
-//! Every part of a value has a *position*: a hash of the types, field names and map keys that lead to it. All elements
-//! of a sequence share one position, because serde does not tell a set from a list. Each part is hashed with its
-//! position, and the hashes are added up, so their order has no effect.
+//! Every part of a value has a *position*: a hash of the field names and map keys that lead to it. All elements of a
+//! sequence share one position, because serde does not tell a set from a list. Each part is hashed with its position,
+//! and the hashes are added up, so their order has no effect.
 //!
 //! The checksums are never stored, and only have to reveal mistakes in a type's definition, so the hash is not
 //! cryptographic.
@@ -29,14 +29,15 @@ pub(super) type Field = (Name, Name);
 /// Under `serde_json/arbitrary_precision`, a number is a struct of this name, whose only field is the number's text.
 const JSON_NUMBER: Name = "$serde_json::private::Number";
 
-/// The checksum of the parts at one position.
+/// A position, and the innermost struct field that contains it. Two types can have a field at the same position.
+pub(super) type Place = (u64, Option<Field>);
+
+/// The checksum of the parts in one place.
 pub(super) struct Part {
-    sum: u64,
-    /// The numbers at this position that may have rounding noise, in ascending order. `sum` only counts them.
+    pub(super) sum: u64,
+    /// The numbers in this place that may have rounding noise, in ascending order. `sum` only counts them.
     fractions: Vec<Fraction>,
-    /// The innermost struct field that contains the position.
-    pub(super) field: Option<Field>,
-    /// The number of positions that were serialized before this one.
+    /// The number of places that were serialized before this one.
     pub(super) index: usize,
 }
 
@@ -49,7 +50,37 @@ impl Part {
     }
 }
 
-pub(super) type Parts = BTreeMap<u64, Part>;
+pub(super) type Parts = BTreeMap<Place, Part>;
+
+/// Collects [`Parts`] while a value is serialized.
+#[derive(Default)]
+struct Collector {
+    parts: Parts,
+    /// The field that contains each position, as of the latest visit to it.
+    fields: BTreeMap<u64, Field>,
+}
+
+impl Collector {
+    /// Enters a member's position. Unless the member is a `field` itself, it is inside the same one as its `parent`.
+    #[cold]
+    fn enter(&mut self, parent: u64, position: u64, field: Option<Field>) {
+        if let Some(field) = field.or_else(|| self.fields.get(&parent).copied()) {
+            self.fields.insert(position, field);
+        }
+    }
+
+    fn part_at(&mut self, position: u64) -> &mut Part {
+        let place = (position, self.fields.get(&position).copied());
+        let index = self.parts.len();
+        self.parts.entry(place).or_insert(Part { sum: 0, fractions: Vec::new(), index })
+    }
+
+    #[cold]
+    fn add(&mut self, position: u64, hash: u64) {
+        let part = self.part_at(position);
+        part.sum = part.sum.wrapping_add(hash);
+    }
+}
 
 /// `Serialize` as a trait object, so that the comparison is not compiled for each result type.
 pub(super) trait Summable {
@@ -70,20 +101,20 @@ pub(super) fn total(value: &dyn Summable) -> Result<u64, Error> {
     Ok(sums.total)
 }
 
-/// Returns a checksum for each position. Unlike [`total`], these also ignore the order of the bytes in a string, which
+/// Returns a checksum for each place. Unlike [`total`], these also ignore the order of the bytes in a string, which
 /// may be a set that was joined with commas, or a map that was encoded as JSON.
 pub(super) fn parts(value: &dyn Summable) -> Result<Parts, Error> {
-    let mut parts = Parts::new();
-    value.add_to(&mut Sums { total: 0, parts: Some(&mut parts) })?;
-    for part in parts.values_mut() {
+    let mut collector = Collector::default();
+    value.add_to(&mut Sums { total: 0, parts: Some(&mut collector) })?;
+    for part in collector.parts.values_mut() {
         part.fractions.sort_by(Fraction::order);
     }
-    Ok(parts)
+    Ok(collector.parts)
 }
 
 pub(super) struct Sums<'p> {
     total: u64,
-    parts: Option<&'p mut Parts>,
+    parts: Option<&'p mut Collector>,
 }
 
 /// Distinguishes parts whose content has the same hash.
@@ -116,7 +147,7 @@ impl<'a, 'p> Walker<'a, 'p> {
         let hash = mix(self.position.wrapping_add(kind as u64), content);
         self.sums.total = self.sums.total.wrapping_add(hash);
         if let Some(parts) = &mut self.sums.parts {
-            add_part(parts, self.position, hash);
+            parts.add(self.position, hash);
         }
     }
 
@@ -124,17 +155,16 @@ impl<'a, 'p> Walker<'a, 'p> {
     #[cold]
     fn add_fraction(&mut self, kind: Kind, fraction: Fraction) {
         self.add(kind, 0);
-        if let Some(part) = self.sums.parts.as_mut().and_then(|parts| parts.get_mut(&self.position)) {
-            part.fractions.push(fraction);
+        if let Some(parts) = &mut self.sums.parts {
+            parts.part_at(self.position).fractions.push(fraction);
         }
     }
 
     /// Adds a compound value, and returns the serializer for its members.
     #[inline]
     fn open(mut self, kind: Kind, name: Name) -> Members<'a, 'p> {
-        let step = hash(name.as_bytes());
-        self.add(kind, step);
-        Members { parent: self, name, step }
+        self.add(kind, hash(name.as_bytes()));
+        Members { parent: self, name, step: 0 }
     }
 
     #[inline]
@@ -143,25 +173,6 @@ impl<'a, 'p> Walker<'a, 'p> {
         self.add(Kind::Named, step);
         Members { parent: self, name, step }
     }
-}
-
-/// Returns the part at `position`, and creates it if it is new.
-fn part_at(parts: &mut Parts, position: u64) -> &mut Part {
-    let index = parts.len();
-    parts.entry(position).or_insert(Part { sum: 0, fractions: Vec::new(), field: None, index })
-}
-
-#[cold]
-fn add_part(parts: &mut Parts, position: u64, hash: u64) {
-    let part = part_at(parts, position);
-    part.sum = part.sum.wrapping_add(hash);
-}
-
-/// Enters a member's position. Unless the member is a `field` itself, it is inside the same one as its `parent`.
-#[cold]
-fn add_member(parts: &mut Parts, parent: u64, position: u64, field: Option<Field>) {
-    let field = field.or_else(|| parts.get(&parent)?.field);
-    part_at(parts, position).field = field;
 }
 
 /// Implements methods by converting the value for another method, so that a number's width does not matter.
@@ -338,7 +349,7 @@ struct Members<'a, 'p> {
     parent: Walker<'a, 'p>,
     /// The name of the value's type, if it has one.
     name: Name,
-    /// The hash of the type, variant or map key that leads to the next member.
+    /// The hash of the variant or map key that leads to the next element.
     step: u64,
 }
 
@@ -352,14 +363,14 @@ impl Members<'_, '_> {
         if self.name == JSON_NUMBER {
             return self.element(&number(value)?);
         }
-        self.member(self.step.wrapping_sub(hash(name.as_bytes())), Some((self.name, name)), value)
+        self.member(hash(name.as_bytes()), Some((self.name, name)), value)
     }
 
     #[inline]
     fn member<T: Serialize + ?Sized>(&mut self, step: u64, field: Option<Field>, value: &T) -> Result<(), Error> {
         let position = mix(self.parent.position, step);
         if let Some(parts) = &mut self.parent.sums.parts {
-            add_member(parts, self.parent.position, position, field);
+            parts.enter(self.parent.position, position, field);
         }
         value.serialize(Walker { sums: &mut *self.parent.sums, position })
     }

@@ -1,7 +1,6 @@
 //! Compares a result with the value that its duplicates would receive, without requiring `PartialEq`.
 
 use std::any::type_name;
-use std::collections::BTreeSet;
 use std::fmt::Error;
 use std::mem::discriminant;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -9,7 +8,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use serde::Serialize;
 
 use super::EncodeError;
-use super::checksum::{self, Field, Part, Parts, Summable};
+use super::checksum::{self, Field, Parts, Place, Summable};
 
 /// Fails with [`EncodeError::Lossy`] unless `replayed` serializes like `original`.
 pub(super) fn require_equal<T: Serialize>(original: &T, replayed: &T) -> Result<(), EncodeError> {
@@ -52,22 +51,25 @@ fn compare(original: &dyn Summable, replayed: &dyn Summable) -> Result<Compariso
     Ok(compare_parts(&original, &replayed))
 }
 
-/// Finds the first position that differs between the values, but not between two serializations of the same value.
+/// Finds the first place that differs between the values, but not between two serializations of the same value.
 fn compare_parts(original: &[Parts; 2], replayed: &[Parts; 2]) -> Comparison {
-    let differs = |position: &u64| {
-        let is_alike = |one: &Parts, other: &Parts| match (one.get(position), other.get(position)) {
+    let differs = |place: &Place| {
+        let is_alike = |one: &Parts, other: &Parts| match (one.get(place), other.get(place)) {
             (Some(one), Some(other)) => one.is_like(other),
             (one, other) => one.is_none() && other.is_none(),
         };
         let ([before, before_again], [after, after_again]) = (original, replayed);
         !is_alike(before, after) && is_alike(before, before_again) && is_alike(after, after_again)
     };
-    let differing = original[0].iter().chain(&replayed[0]).filter(|(position, _)| differs(position));
-    // If a struct is read as another, all of its fields differ, so prefer one that the other struct lacks.
-    let name = |part: &Part| part.field.map(|(_, name)| name);
-    let gained = replayed[0].iter().filter(|(position, _)| !original[0].contains_key(position));
-    let gained: BTreeSet<_> = gained.map(|(_, part)| name(part)).collect();
-    let rank = |part: &&Part| (part.field.is_none(), gained.contains(&name(part)), part.index);
-    let first = differing.map(|(_, part)| part).min_by_key(rank);
-    first.map_or(Comparison::Equal, |part| Comparison::DiffersIn(part.field))
+    let differing = original[0].iter().chain(&replayed[0]).filter(|(place, _)| differs(place));
+    // If a struct is read as another, all of its fields differ, but those that both have keep their position and value.
+    let is_intact = |position| sum_at(&original[0], position) == sum_at(&replayed[0], position);
+    let first = differing.min_by_key(|((position, field), part)| (is_intact(*position), field.is_none(), part.index));
+    first.map_or(Comparison::Equal, |((_, field), _)| Comparison::DiffersIn(*field))
+}
+
+/// Adds up the parts at a position, whichever field contains them.
+fn sum_at(parts: &Parts, position: u64) -> u64 {
+    let parts = parts.range((position, None)..).take_while(|((other, _), _)| *other == position);
+    parts.fold(0, |sum, (_, part)| sum.wrapping_add(part.sum))
 }

@@ -388,6 +388,7 @@ async fn a_lost_field_is_reported_in_its_own_type_if_another_has_a_field_of_that
     }
     is_lossy((User { held: 7 }, Holder { held: 1 }), Some("User.held")).await;
     is_lossy((Holder { held: 1 }, User { held: 7 }), Some("User.held")).await;
+    is_lossy((Holder { held: Encrypted(1) }, User { held: 7 }), Some("User.held")).await;
 }
 
 #[tokio::test]
@@ -429,6 +430,9 @@ async fn a_struct_that_is_read_as_a_smaller_one_is_reported_at_the_field_that_it
         Pending(Holder<u64>),
         Paid(Paid),
     }
-    is_exact(vec![Payment::Pending(Holder { held: 1 })]).await;
-    is_lossy(vec![Payment::Paid(Paid { held: 1, receipt: "r".to_owned() })], Some("Paid.receipt")).await;
+    let pending = Payment::Pending(Holder { held: 1 });
+    let paid = Payment::Paid(Paid { held: 2, receipt: "r".to_owned() });
+    is_exact(vec![pending.clone()]).await;
+    is_lossy(vec![paid.clone()], Some("Paid.receipt")).await;
+    is_lossy(vec![pending, paid], Some("Paid.receipt")).await;
 }
