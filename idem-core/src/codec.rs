@@ -78,7 +78,8 @@ use serde::de::DeserializeOwned;
 /// - a secret that serializes as a mask, which is replayed as that mask;
 /// - a change in the order of elements, because sets and maps have no fixed order;
 /// - a string whose characters change places, such as a date that is written day first and read month first;
-/// - a change in a field whose encoding is random, such as an encrypted one;
+/// - a change in a field whose encoding is random, such as an encrypted one. In a list or a tuple, that also hides a
+///   field of the same name in another variant, in a struct of the same name, or behind `flatten`;
 /// - the wrong variant of an untagged enum that is nested in the result, if both variants serialize the same fields and
 ///   do not wrap different structs.
 ///

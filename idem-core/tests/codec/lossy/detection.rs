@@ -413,7 +413,7 @@ async fn every_default_is_told_apart_from_the_other_values_of_its_type() {
     all_are_lost([" ", "\0", ".", "-", "0.0", "-0", "null"].map(String::from)).await;
     all_are_lost([Some(String::new())]).await;
     all_are_lost([vec![String::new()], vec!["0".to_owned()]]).await;
-    all_are_lost([BTreeMap::from([(String::new(), ())])]).await;
+    all_are_lost([BTreeMap::from([(String::new(), 0)])]).await;
     all_are_lost([json!(0), json!(0.0), json!(""), json!("0"), json!(false), json!([]), json!({})]).await;
 }
 
