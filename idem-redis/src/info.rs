@@ -208,6 +208,13 @@ impl Info {
         is_unreplicated && !self.is_replica() && !has_own_log
     }
 
+    /// Whether the server has had a replica, or has been one, and still keeps the backlog from which a replica resumes.
+    /// By default, Redis frees that after an hour without any.
+    pub(crate) fn has_replicated_lately(&self) -> bool {
+        let has_replicated = self.calls("psync") > 0 || self.number("total_net_repl_input_bytes") > Some(0);
+        has_replicated && self.number("repl_backlog_active") == Some(1)
+    }
+
     /// Whether the statistics show that nothing but backups has started the server's replication.
     ///
     /// A backup, as by `redis-cli --rdb`, leaves a backlog and an offset as a replica does, and the server restores

@@ -81,9 +81,8 @@ impl ReplicaWait<'_> {
     /// Waits once. Returns `None` if too few replicas have acknowledged the claim.
     async fn step(&self, target: Target) -> Result<Option<ConfirmReply>, RequestError> {
         let replicas = target.connection.replicas();
-        let responsive = if replicas.take_look(Instant::now()) { look(&target.connection).await } else { 0 };
-        let awaited = replicas.awaited();
-        let count = awaited.max(responsive);
+        let responsive = if replicas.may_lack_any() { look(&target.connection).await } else { 0 };
+        let count = if replicas.take_trial(responsive, Instant::now()) { responsive } else { replicas.awaited() };
         if count == 0 {
             return self.read(target).await.map(Some);
         }
@@ -106,9 +105,6 @@ impl ReplicaWait<'_> {
         }
         if let WaitOutcome::TimedOut { .. } = outcome {
             self.topology.suspect_failover(&target.node, &target.connection);
-            if count > awaited {
-                replicas.on_failed_trial(Instant::now());
-            }
         }
         if let Some(since) = target.note(count, outcome) {
             self.spawn_watcher(&target, since);

@@ -4,56 +4,23 @@
 //! `INFO` is still awaited. It is left out only after waits have failed for [`REPLICA_WAIT`] without a pause, by which
 //! time the store has found any new primary.
 
+mod observation;
+
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use idem_core::timing::REPLICA_WAIT;
 
+use self::observation::{Listed, Observation};
 use crate::info::Info;
 
 /// The timeout of one `WAIT`. Between two of them, a call can move to a new primary.
 pub(crate) const STEP: Duration = Duration::from_millis(250);
-/// How often calls look for a replica that may be missing.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long calls don't look after a replica has failed its trial, because each trial can delay a call by a [`STEP`].
+/// How often a call tries a replica that was left out, because each trial can delay that call by a [`STEP`].
 const TRIAL_INTERVAL: Duration = Duration::from_secs(5);
 /// If nobody has waited for this long, the replicas may have recovered unnoticed, so a further failure is a new stall.
 const MAX_PAUSE: Duration = Duration::from_secs(2);
-/// If nobody has looked for this long, a replica may have returned and been promoted unnoticed.
-const MAX_AGE: Duration = Duration::from_secs(3);
-
-/// The replicas that `INFO replication` lists.
-#[derive(Debug, Default, PartialEq, Eq)]
-struct Listed {
-    /// All replicas, even those that are still receiving their snapshot.
-    connected: u8,
-    /// Those that have received their snapshot, and have replied lately.
-    responsive: u8,
-    /// Those of them that have also loaded it.
-    in_sync: u8,
-}
-
-impl Listed {
-    fn of(info: &Info) -> Self {
-        let mut listed = Self::default();
-        let has_writes = info.number("master_repl_offset") > Some(0);
-        for line in (0..u8::MAX).map_while(|index| info.field(&format!("slave{index}"))) {
-            let value = |name| line.split(',').find_map(|pair| pair.strip_prefix(name));
-            // A backup announces no port. Nor does a replica whose address a managed service hides.
-            if value("port=") == Some("0") && value("ip=") != Some("0.0.0.0") {
-                continue;
-            }
-            listed.connected += 1;
-            // A replica reports its offset once per second.
-            if value("state=") == Some("online") && matches!(value("lag="), None | Some("0" | "1")) {
-                listed.responsive += 1;
-                listed.in_sync += u8::from(!has_writes || value("offset=") != Some("0"));
-            }
-        }
-        listed
-    }
-}
 
 /// The largest number of replicas that any primary of a store has had. It never falls.
 #[derive(Clone, Default)]
@@ -75,28 +42,12 @@ pub(crate) struct Replicas {
 struct Known {
     awaited: u8,
     latest: Option<Observation>,
-    next_look: Option<Instant>,
+    /// [`Observation::syncs`] when the replicas were last in order. If it has risen since, a replica is returning.
+    ///
+    /// It is `None` once such a replica has left again, so that one that keeps failing to connect stalls calls only once.
+    settled_syncs: Option<u64>,
+    next_trial: Option<Instant>,
     stall: Option<Stall>,
-}
-
-struct Observation {
-    at: Instant,
-    listed: Listed,
-    /// How often a replica has connected to the server.
-    syncs: u64,
-}
-
-impl Observation {
-    fn is_old(&self, now: Instant) -> bool {
-        now - self.at >= MAX_AGE
-    }
-
-    /// Returns whether a replica has left since `earlier`, or since the server started. That includes one that also
-    /// connected in that time.
-    fn lacks_replica_since(&self, earlier: Option<&Self>) -> bool {
-        let (connected, syncs) = earlier.map_or((0, 0), |earlier| (earlier.listed.connected, earlier.syncs));
-        u64::from(self.listed.connected) < u64::from(connected) + self.syncs.saturating_sub(syncs)
-    }
 }
 
 /// A series of waits that too few replicas have acknowledged.
@@ -129,53 +80,56 @@ impl Replicas {
     /// Starts to await any replica that has appeared in `info`, and returns how many are worth a trial.
     ///
     /// A replica that was left out although it stayed connected is slow, so it has to pass such a trial first. One that
-    /// has left while nobody looked is awaited again, because it may have caught up and been promoted.
+    /// has left while it was returning, or while nobody looked, is awaited again, because it may have been promoted.
     pub(crate) fn observe(&self, info: &Info, now: Instant) -> u8 {
         if info.is_replica() || info.field("connected_slaves").is_none() {
             return 0;
         }
-        let listed = Listed::of(info);
-        let Listed { connected, responsive, in_sync } = listed;
-        self.most.0.fetch_max(responsive.max(connected.min(1)), Ordering::Relaxed);
-        let syncs = ["sync_full", "sync_partial_ok"].into_iter().filter_map(|name| info.number(name)).sum();
-        let current = Observation { at: now, listed, syncs };
+        let current = Observation::of(info, now);
+        let Listed { connected, responsive, in_sync } = current.listed;
+        let has_any = connected > 0 || info.has_replicated_lately();
+        // A replica that left before the process had met any does not count as missing yet. Otherwise, each short-lived
+        // process would have to outlast a stall of its own.
+        let most = self.most.0.fetch_max(responsive.max(has_any.into()), Ordering::Relaxed);
         let mut known = self.lock();
         let earlier = known.latest.take();
-        if in_sync > earlier.as_ref().map_or(0, |earlier| earlier.listed.in_sync) {
+        let has_more_in_sync = in_sync > earlier.as_ref().map_or(0, |earlier| earlier.listed.in_sync);
+        if has_more_in_sync {
             known.awaited = known.awaited.max(in_sync);
         }
-        let was_unwatched = earlier.as_ref().is_none_or(|earlier| earlier.is_old(now));
-        if was_unwatched && connected < self.most.get() && current.lacks_replica_since(earlier.as_ref()) {
-            known.awaited = known.awaited.max(connected + 1);
+        if connected < most && current.lacks_replica_since(earlier.as_ref()) {
+            let was_returning = known.settled_syncs.take_if(|settled| current.syncs > *settled).is_some();
+            if was_returning || earlier.as_ref().is_none_or(|earlier| earlier.is_old(now)) {
+                known.awaited = known.awaited.max(connected + 1);
+            }
         }
-        if was_unwatched && earlier.is_some() {
-            known.next_look = known.next_look.max(Some(now + LOOK_INTERVAL));
+        if earlier.is_none() || has_more_in_sync || in_sync >= most {
+            known.settled_syncs = Some(current.syncs);
         }
         known.latest = Some(current);
         responsive
     }
 
-    /// Returns whether this caller should look for further replicas. The periodic check finds them too, but only calls
-    /// find them promptly, as a new primary needs.
-    pub(crate) fn take_look(&self, now: Instant) -> bool {
-        let mut known = self.lock();
-        let is_due = known.awaited < self.most.get() && known.next_look <= Some(now);
-        // No caller may rely on an old observation, so all of them look until one has replaced it.
-        if is_due && !known.latest.as_ref().is_some_and(|latest| latest.is_old(now)) {
-            known.next_look = Some(now + LOOK_INTERVAL);
-        }
-        is_due
+    /// Returns whether a replica may be missing. Each call then has to look, because the replica can return and be
+    /// promoted at any moment.
+    pub(crate) fn may_lack_any(&self) -> bool {
+        self.awaited() < self.most.get()
     }
 
-    /// Notes that a wait for more than the awaited replicas has failed.
-    pub(crate) fn on_failed_trial(&self, now: Instant) {
-        self.lock().next_look = Some(now + TRIAL_INTERVAL);
+    /// Returns whether this caller should also wait for the replicas that are `responsive` but not awaited.
+    pub(crate) fn take_trial(&self, responsive: u8, now: Instant) -> bool {
+        let mut known = self.lock();
+        let is_due = responsive > known.awaited && known.next_trial <= Some(now);
+        if is_due {
+            known.next_trial = Some(now + TRIAL_INTERVAL);
+        }
+        is_due
     }
 
     /// Notes that the server does not run `WAIT`, and returns whether any replica was awaited until now.
     pub(crate) fn on_refusal(&self, now: Instant) -> bool {
         let mut known = self.lock();
-        known.next_look = Some(now + TRIAL_INTERVAL);
+        known.next_trial = Some(now + TRIAL_INTERVAL);
         known.stall = None;
         std::mem::take(&mut known.awaited) > 0
     }
@@ -219,11 +173,12 @@ impl Replicas {
 
 #[cfg(test)]
 mod tests {
+    use super::observation::MAX_AGE;
     use super::*;
 
-    const HEALTHY: &str = "ip=10.0.0.1,port=6379,state=online,offset=90,lag=1";
+    pub(super) const HEALTHY: &str = "ip=10.0.0.1,port=6379,state=online,offset=90,lag=1";
 
-    fn info(replicas: &[&str]) -> Info {
+    pub(super) fn info(replicas: &[&str]) -> Info {
         let lines: Vec<_> = replicas.iter().enumerate().map(|(index, line)| format!("slave{index}:{line}")).collect();
         Info(format!("master_repl_offset:99\nconnected_slaves:{}\n{}", replicas.len(), lines.join("\n")))
     }
@@ -244,23 +199,6 @@ mod tests {
             *now += STEP;
             replicas.on_reply(acknowledgements, *now)
         })
-    }
-
-    #[test]
-    fn only_a_replica_that_can_acknowledge_a_write_is_awaited() {
-        for (line, connected, responsive, in_sync) in [
-            (HEALTHY, 1, 1, 1),
-            ("ip=10.0.0.1,port=6379,state=online,offset=90,lag=2", 1, 0, 0),
-            ("ip=10.0.0.1,port=6379,state=wait_bgsave,offset=0,lag=0", 1, 0, 0),
-            // It is loading its snapshot.
-            ("ip=10.0.0.1,port=6379,state=online,offset=0,lag=0", 1, 1, 0),
-            // A managed service hides its address and offset.
-            ("ip=0.0.0.0,port=0,state=online,offset=0,lag=0", 1, 1, 0),
-            // A backup.
-            ("ip=10.0.0.1,port=0,state=online,offset=0,lag=0", 0, 0, 0),
-        ] {
-            assert_eq!(Listed::of(&info(&[line])), Listed { connected, responsive, in_sync }, "{line}");
-        }
     }
 
     #[test]
@@ -307,14 +245,15 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_has_left_while_nobody_looked_is_awaited_again() {
+    fn a_replica_that_may_have_been_promoted_is_awaited_again() {
         const SLOW: &str = "ip=10.0.0.1,port=6379,state=online,offset=90,lag=9";
         for (case, before, pause, after, awaited) in [
             ("it is still down", &[][..], MAX_AGE, after_syncs(0, 0, &[]), 0),
             ("it went before the stall", &[HEALTHY], STEP, after_syncs(0, 0, &[]), 0),
             ("it came and went", &[], MAX_AGE, after_syncs(1, 0, &[]), 1),
             ("it resumed and went", &[], MAX_AGE, after_syncs(0, 1, &[]), 1),
-            ("it keeps failing to connect", &[], LOOK_INTERVAL, after_syncs(1, 0, &[]), 0),
+            ("it came and went between two calls", &[], STEP, after_syncs(1, 0, &[]), 1),
+            ("it was frozen and has timed out", &[SLOW], STEP, after_syncs(0, 0, &[]), 0),
             ("it was slow and went", &[SLOW], MAX_AGE, after_syncs(0, 0, &[]), 1),
             ("it is still slow after reconnecting", &[SLOW], MAX_AGE, after_syncs(2, 0, &[SLOW]), 0),
         ] {
@@ -338,20 +277,50 @@ mod tests {
     }
 
     #[test]
-    fn calls_look_only_for_a_missing_replica_and_only_at_intervals() {
+    fn a_replica_that_keeps_failing_to_connect_stalls_calls_once_until_it_has_been_in_sync() {
         let replicas = with(&[HEALTHY]);
         let mut now = Instant::now();
-        assert!(!replicas.take_look(now));
+        for (syncs, listed, awaited) in [(1, &[][..], 1), (2, &[], 0), (3, &[HEALTHY], 1), (3, &[], 0), (4, &[], 1)] {
+            if replicas.awaited() > 0 {
+                wait(&replicas, &mut now, 20, 0);
+            }
+            replicas.observe(&after_syncs(syncs, 0, listed), now);
+            assert_eq!(replicas.awaited(), awaited, "{syncs}, {listed:?}");
+        }
+    }
+
+    #[test]
+    fn a_replica_that_once_reconnected_causes_only_one_stall_when_it_dies() {
+        let replicas = with(&[HEALTHY]);
+        let mut now = Instant::now();
+        replicas.observe(&after_syncs(0, 1, &[HEALTHY]), now);
         wait(&replicas, &mut now, 20, 0);
-        now += MAX_AGE;
-        assert!(replicas.take_look(now) && replicas.take_look(now), "the observation is old");
-        replicas.observe(&info(&[HEALTHY]), now);
-        assert!(!replicas.take_look(now + STEP));
-        now += LOOK_INTERVAL;
-        assert!(replicas.take_look(now) && !replicas.take_look(now + STEP));
-        assert!(replicas.take_look(now + LOOK_INTERVAL));
-        replicas.on_failed_trial(now + LOOK_INTERVAL);
-        assert!(!replicas.take_look(now + TRIAL_INTERVAL));
-        assert!(replicas.take_look(now + LOOK_INTERVAL + TRIAL_INTERVAL));
+        replicas.observe(&after_syncs(0, 1, &[]), now);
+        assert_eq!(replicas.awaited(), 0);
+    }
+
+    #[test]
+    fn a_new_process_looks_for_a_replica_that_is_down_but_does_not_await_it() {
+        for (history, looks) in [
+            ("repl_backlog_active:1\ncmdstat_psync:calls=1", true),
+            ("repl_backlog_active:1\ntotal_net_repl_input_bytes:9", true),
+            ("repl_backlog_active:0\ncmdstat_psync:calls=1", false),
+            ("repl_backlog_active:1\ncmdstat_sync:calls=1\ntotal_net_repl_input_bytes:0", false),
+        ] {
+            let replicas = Replicas::new(MostReplicas::default());
+            replicas.observe(&Info(format!("{history}\n{}", after_syncs(1, 0, &[]).0)), Instant::now());
+            assert_eq!((replicas.may_lack_any(), replicas.awaited()), (looks, 0), "{history}");
+        }
+    }
+
+    #[test]
+    fn calls_look_only_for_a_missing_replica_and_try_it_only_at_intervals() {
+        let replicas = with(&[HEALTHY]);
+        let mut now = Instant::now();
+        assert!(!replicas.may_lack_any() && !replicas.take_trial(1, now));
+        wait(&replicas, &mut now, 20, 0);
+        assert!(replicas.may_lack_any() && !replicas.take_trial(0, now));
+        assert!(replicas.take_trial(1, now) && !replicas.take_trial(1, now + STEP));
+        assert!(replicas.take_trial(1, now + TRIAL_INTERVAL));
     }
 }
