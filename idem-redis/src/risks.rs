@@ -31,14 +31,14 @@ impl Risks {
 
     /// `lacked_aof` says that the server has been seen without an AOF, and not with a complete one since.
     fn of(info: &Info, lacked_aof: bool) -> Self {
-        // If the AOF was turned off and on again, the server still reports the size of the earlier one.
-        let is_creating_aof = (info.may_be_creating_aof() && info.number("aof_base_size") == Some(0))
-            || (lacked_aof && info.has_pending_rewrite());
-        let has_failed = info.field("aof_last_bgrewrite_status") == Some("err");
-        let persistence = if has_failed && (is_creating_aof || info.may_be_creating_aof()) {
+        let is_first_rewrite = lacked_aof && info.has_pending_rewrite();
+        let persistence = if !is_first_rewrite && !info.may_be_creating_aof() {
+            Self::VOLATILE.only_if(info.is_aof_enabled() == Some(false))
+        } else if info.field("aof_last_bgrewrite_status") == Some("err") {
             Self::UNWRITTEN_AOF
         } else {
-            Self::UNFINISHED_AOF.only_if(is_creating_aof) | Self::VOLATILE.only_if(info.is_aof_enabled() == Some(false))
+            // If the AOF was turned off and on again, the server still reports the size of the earlier one.
+            Self::UNFINISHED_AOF.only_if(is_first_rewrite || info.number("aof_base_size") == Some(0))
         };
         Self::EVICTS.only_if(info.evicts())
             | Self::MAY_EVICT.only_if(info.lacks_memory_permission())

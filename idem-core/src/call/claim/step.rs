@@ -5,10 +5,11 @@
 use std::iter;
 use std::sync::atomic::Ordering;
 
-use super::{Claiming, GuardedClaim};
+use super::{Claiming, Decision, GuardedClaim};
 use crate::error::Failure;
 use crate::metrics;
 use crate::protocol::Grant;
+use crate::record::Ending;
 
 impl Claiming {
     pub(super) fn is_step(&self) -> bool {
@@ -52,12 +53,22 @@ impl Claiming {
         guarded.pending.withdraw(None).await.map_err(Failure::Store)
     }
 
-    pub(super) async fn note_replayed_step(&self) {
-        let callers = self.nesting.callers_of_step(&self.policy);
-        let writes: Vec<_> =
-            callers.filter_map(|caller| caller.on_step_replayed(&self.claim.identity, &self.background)).collect();
-        for write in writes {
-            write.wait().await;
+    /// Tells the enclosing calls if this step was replayed or is blocked. The future waits for any write of their lists.
+    pub(super) fn note_found_step(&self, decision: &Result<Decision, Failure>) -> impl Future<Output = ()> + use<> {
+        let step = &self.claim.identity;
+        let mut writes = Vec::new();
+        match decision {
+            Ok(Decision::Replay { replay, .. }) if replay.ending == Ending::Completed => {
+                let callers = self.nesting.callers_of_step(&self.policy);
+                writes.extend(callers.filter_map(|caller| caller.on_step_replayed(step, &self.background)));
+            }
+            Err(Failure::UnknownOutcome { .. }) => self.nesting.on_step_ran(step, &self.policy, &self.background),
+            _ => {}
+        }
+        async move {
+            for write in writes {
+                write.wait().await;
+            }
         }
     }
 }
