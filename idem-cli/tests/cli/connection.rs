@@ -41,6 +41,15 @@ fn doctor_says_whether_the_store_would_refuse_a_payment() {
 }
 
 #[test]
+fn doctor_accepts_payments_on_a_server_that_limits_ttls_only_if_they_may_expire() {
+    let server = RedisServer::builder().start().unwrap();
+    let port = test_support::relay(&server, &[("process_supervised:no", "dragonfly_version:df1")]);
+    let shell = Shell::new(format!("redis://127.0.0.1:{port}"));
+    shell.prints(5, "idem doctor --require payments", "expire_unresolved");
+    shell.prints(0, "idem doctor --require payments --expire-unresolved", "accepted");
+}
+
+#[test]
 fn a_blocked_key_is_shown_as_lasting_until_it_is_resolved() {
     let (_server, _engine, shell) = redis();
     shell.exits(0, "idem resolve pay::a --expect absent --unknown --prefix idem --yes");

@@ -1,52 +1,12 @@
 //! Redis-compatible servers and proxies whose `INFO` does not match their behavior.
 
-use std::io::{Read as _, Write as _};
-use std::net::{Shutdown, TcpListener, TcpStream};
-use std::thread;
-
 use idem_core::{Error, ErrorKind, OnOutage, Outcome, Policy};
 use idem_redis::RedisStore;
-use test_support::{Cluster, RedisServer, expect_within};
+use test_support::{Cluster, expect_within, relay};
 
 use crate::callers::{MAX_WAIT, call};
 use crate::cluster::key_on;
 use crate::servers::{is_redis_6, patient, reply, run, server};
-
-/// Pairs of a text and its replacement, which has the same length.
-pub(crate) type Rewrites = &'static [(&'static str, &'static str)];
-
-/// Returns the port of a relay to `server` that rewrites requests and replies.
-pub(crate) fn relay(server: &RedisServer, rewrites: Rewrites) -> u16 {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let port = listener.local_addr().unwrap().port();
-    let target = server.port();
-    thread::spawn(move || {
-        while let Ok((client, _)) = listener.accept()
-            && let Ok(server) = TcpStream::connect(("127.0.0.1", target))
-        {
-            for (from, to) in [(client.try_clone().unwrap(), server.try_clone().unwrap()), (server, client)] {
-                thread::spawn(move || forward(&from, &to, rewrites));
-            }
-        }
-    });
-    port
-}
-
-fn forward(mut from: &TcpStream, mut to: &TcpStream, rewrites: Rewrites) {
-    let mut buffer = vec![0; 1 << 16];
-    while let Ok(length @ 1..) = from.read(&mut buffer) {
-        let chunk = &mut buffer[..length];
-        for (old, new) in rewrites {
-            while let Some(at) = chunk.windows(old.len()).position(|window| window == old.as_bytes()) {
-                chunk[at..at + old.len()].copy_from_slice(new.as_bytes());
-            }
-        }
-        if to.write_all(chunk).is_err() {
-            break;
-        }
-    }
-    let _ = to.shutdown(Shutdown::Both);
-}
 
 #[tokio::test]
 async fn a_server_that_overstates_its_version_is_sent_ifeq_only_once() {

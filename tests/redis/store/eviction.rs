@@ -14,10 +14,9 @@ use futures_util::future::join_all;
 use idem_core::protocol::{InspectReply, Status};
 use idem_core::{Call, Engine, Error, ErrorKind, Identity, Key, OnCrash, OnOutage, Outcome, Policy};
 use idem_redis::{RedisStore, RedisStoreBuilder};
-use test_support::{Command, Monitor, RedisServer};
+use test_support::{Command, Monitor, RedisServer, relay};
 
 use crate::callers::{MAX_WAIT, call, record_of};
-use crate::compatible::relay;
 use crate::servers::{has_record, patient, run, server};
 
 /// The server's cure and the option, which a refusal names in this order.

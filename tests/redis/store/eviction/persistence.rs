@@ -10,12 +10,11 @@ use std::time::Duration;
 use idem_core::preflight::{Fault, Grade};
 use idem_core::{Engine, Error};
 use idem_redis::{RedisStore, RedisStoreBuilder};
-use test_support::{Cluster, MASTER_NAME, Monitor, RedisServer, Sentinels, expect_within};
+use test_support::{Cluster, MASTER_NAME, Monitor, RedisServer, Rewrites, Sentinels, expect_within, relay};
 
 use super::topologies::{pay_after_failover, ready_for_payments};
 use super::{EVICTION, allowing, assert_refused_with, evict, next_poll, pay, payment, store};
 use crate::callers::{MAX_WAIT, call};
-use crate::compatible::{Rewrites, relay};
 use crate::servers::{Monitors, has_record, patient, promote, reply, run, server};
 
 /// The server's cure and the option, which a refusal names in this order.

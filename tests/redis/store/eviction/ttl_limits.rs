@@ -2,10 +2,10 @@
 
 use idem_core::Errors;
 use idem_core::protocol::{AmendReply, Expected};
+use test_support::Rewrites;
 
 use super::topologies::ready_for_payments;
 use super::*;
-use crate::compatible::Rewrites;
 
 /// The TTL of a payment's claim and of an unknown outcome, in milliseconds.
 const LONG_TTL: &str = "1577404800000";

@@ -1,9 +1,8 @@
 //! Incidents behind the endpoints and proxies of managed services.
 
-use test_support::Proxy;
+use test_support::{Proxy, relay};
 
 use super::*;
-use crate::compatible::relay;
 use crate::servers::run;
 
 fn store(port: u16) -> RedisStore {

@@ -4,11 +4,10 @@ use std::time::Instant;
 
 use futures_util::future::join_all;
 use idem_core::timing::REPLICA_WAIT;
-use test_support::Direction;
+use test_support::{Direction, relay};
 use tokio::time::timeout;
 
 use super::*;
-use crate::compatible::relay;
 
 /// Asserts that concurrent payments succeed, but only after they have waited for the replica.
 async fn assert_full_wait(engine: &Engine) {
