@@ -290,6 +290,19 @@ mod tests {
     }
 
     #[test]
+    fn a_returning_replica_is_noticed_on_a_primary_that_has_fewer_than_another() {
+        let replicas = Replicas::new(with(&[HEALTHY, HEALTHY]).most.clone());
+        let mut now = Instant::now();
+        for (syncs, listed, awaited) in [(0, &[][..], 0), (1, &[], 1), (2, &[HEALTHY], 1), (2, &[], 0), (3, &[], 1)] {
+            replicas.observe(&after_syncs(syncs, 0, listed), now);
+            assert_eq!(replicas.awaited(), awaited, "{syncs}, {listed:?}");
+            if awaited > 0 {
+                wait(&replicas, &mut now, 20, 0);
+            }
+        }
+    }
+
+    #[test]
     fn a_replica_that_once_reconnected_causes_only_one_stall_when_it_dies() {
         let replicas = with(&[HEALTHY]);
         let mut now = Instant::now();
