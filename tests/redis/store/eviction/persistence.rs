@@ -164,13 +164,24 @@ async fn the_next_call_notices_an_aof_or_a_replica() {
         let engine = patient(store(&server));
         assert_refused_with(PERSISTENCE, pay(&engine, "k").await);
         let _replica = adds_replica.then(|| replica_of(&server));
-        if !adds_replica {
+        if adds_replica {
+            // Until then, payments keep looking for the replica, and the first one to wait for it opens a connection.
+            await_acknowledgement(&server);
+        } else {
             run(&server, PERSISTENCE[0]);
             await_rewrite(&server);
         }
         assert_eq!(pay(&engine, "k").await, Ok(true));
         assert_reads_no_settings(&engine, &server).await;
     }
+}
+
+fn await_acknowledgement(primary: &RedisServer) {
+    run(primary, "SET replicated 1");
+    expect_within(MAX_WAIT, || {
+        let info = primary.info("replication");
+        info.contains("state=online") && !info.contains(",offset=0,")
+    });
 }
 
 fn await_rewrite(server: &RedisServer) {
