@@ -26,10 +26,12 @@ impl Load {
             let mut orders = interval(Duration::from_secs(1) / self.rate);
             // Skip the orders that were missed during an outage, so that they do not arrive in a burst.
             orders.set_missed_tick_behavior(MissedTickBehavior::Skip);
+            let mut kind = 0;
             loop {
                 orders.tick().await;
                 let shop = Arc::clone(&shop);
-                let kind = rand::random_range(0..100);
+                // This visits every kind and spreads them evenly. Random ones can cluster until an alert fires.
+                kind = (kind + 37) % 100;
                 tokio::spawn(async move { self.serve(&shop, kind).await });
             }
         });
