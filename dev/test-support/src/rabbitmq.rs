@@ -12,7 +12,6 @@ use tempfile::TempDir;
 use crate::Error;
 use crate::port::free_port;
 use crate::process::Process;
-use crate::wait::wait_until;
 
 const LOG: &str = "rabbitmq.log";
 const START_LIMIT: Duration = Duration::from_mins(5);
@@ -52,36 +51,32 @@ impl RabbitMqServer {
     pub fn restart(&mut self) -> Result<(), Error> {
         self.node = None;
         let dir = self.dir.path();
-        let distribution_port = free_port()?;
-        let command = |port: u16| {
-            let mut command = logged(&self.prefix.join("lib/rabbitmq/sbin/rabbitmq-server"), dir)?;
-            command
-                .env_clear()
-                .env("PATH", format!("{}/bin:/usr/bin:/bin", self.prefix.display()))
-                .env("HOME", dir)
-                .env("LANG", "C.UTF-8")
-                // Makes the script `exec` the VM, so that killing the child kills the node.
-                .env("RUNNING_UNDER_SYSTEMD", "true")
-                .env("ERL_EPMD_ADDRESS", "127.0.0.1")
-                .env("ERL_EPMD_PORT", self.epmd.1.to_string())
-                .env("RABBITMQ_NODENAME", "idem@localhost")
-                .env("RABBITMQ_NODE_IP_ADDRESS", "127.0.0.1")
-                .env("RABBITMQ_NODE_PORT", port.to_string())
-                .env("RABBITMQ_DIST_PORT", distribution_port.to_string())
-                .env("RABBITMQ_MNESIA_BASE", dir.join("data"))
-                .env("RABBITMQ_LOG_BASE", dir)
-                .env("RABBITMQ_LOGS", "-")
-                .env("RABBITMQ_ENABLED_PLUGINS_FILE", dir.join("plugins"))
-                .env("RABBITMQ_CONFIG_FILE", dir.join("none"))
-                .env("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", ERLANG_FLAGS);
-            Ok(command)
-        };
-        let log_has = |text| fs::read_to_string(dir.join(LOG)).is_ok_and(|log| log.contains(text));
-        // Booting can take longer than `Process` allows, so it only waits for the first sign of life.
-        let (node, port) = Process::start(dir, LOG, Signal::KILL, command, |_| log_has("Logging"))?;
-        if !wait_until(START_LIMIT, || log_has("Server startup complete")) {
-            return Err(Error::Timeout { what: "the start of RabbitMQ", limit: START_LIMIT });
-        }
+        let (port, distribution_port) = (free_port()?, free_port()?);
+        let mut command = logged(&self.prefix.join("lib/rabbitmq/sbin/rabbitmq-server"), dir)?;
+        command
+            .env_clear()
+            .env("PATH", format!("{}/bin:/usr/bin:/bin", self.prefix.display()))
+            .env("HOME", dir)
+            .env("LANG", "C.UTF-8")
+            // Makes the script `exec` the VM, so that killing the child kills the node.
+            .env("RUNNING_UNDER_SYSTEMD", "true")
+            .env("ERL_EPMD_ADDRESS", "127.0.0.1")
+            .env("ERL_EPMD_PORT", self.epmd.1.to_string())
+            .env("RABBITMQ_NODENAME", "idem@localhost")
+            .env("RABBITMQ_NODE_IP_ADDRESS", "127.0.0.1")
+            .env("RABBITMQ_NODE_PORT", port.to_string())
+            .env("RABBITMQ_DIST_PORT", distribution_port.to_string())
+            .env("RABBITMQ_MNESIA_BASE", dir.join("data"))
+            .env("RABBITMQ_LOG_BASE", dir)
+            .env("RABBITMQ_LOGS", "-")
+            .env("RABBITMQ_ENABLED_PLUGINS_FILE", dir.join("plugins"))
+            .env("RABBITMQ_CONFIG_FILE", dir.join("none"))
+            .env("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", ERLANG_FLAGS);
+        // On a busy machine, even the first line of the log can take longer than `Process::start` allows.
+        let mut node = Process::spawn(&mut command, dir, Signal::KILL)?;
+        let log = dir.join(LOG);
+        let has_started = || fs::read_to_string(&log).is_ok_and(|log| log.contains("Server startup complete"));
+        node.await_ready(&log, START_LIMIT, has_started)?;
         self.node = Some(node);
         self.port = port;
         Ok(())
