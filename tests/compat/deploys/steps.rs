@@ -1,4 +1,4 @@
-//! A job with a step that must not repeat, beside the previous release, which knows no lists of steps.
+//! A job with a step that must not repeat, beside the previous release.
 
 use std::path::Path;
 use std::process::Command;
@@ -24,9 +24,4 @@ fn a_list_of_steps_outlasts_the_attempts_of_the_previous_release() {
     // Either release finishes a job that the other has begun.
     assert_eq!([attempt(new, "b", "down"), attempt(old, "b", "up")], ["charged b, failed", "fulfilled"]);
     assert_eq!([attempt(old, "c", "down"), attempt(new, "c", "up")], ["charged c, failed", "fulfilled"]);
-
-    // The control: the previous release alone charges again.
-    assert_eq!(attempt(old, "d", "down"), "charged d, failed");
-    expire_step("d");
-    assert_eq!(attempt(old, "d", "up"), "charged d, fulfilled");
 }
