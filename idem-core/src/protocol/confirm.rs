@@ -1,5 +1,7 @@
 //! `confirm`: wait until an earlier write is durable. In Lua: `confirm.lua`.
 
+use std::time::Duration;
+
 use super::{Step, Stored};
 use crate::durability::Durability;
 use crate::identity::Identity;
@@ -43,6 +45,13 @@ pub enum ConfirmReply {
     NotYet,
     /// The record is missing or no longer holds the write.
     Changed,
+    /// The server has the write, but one of its replicas may have been promoted. Only [`Durability::Available`] gets this
+    /// reply. Not public API.
+    #[doc(hidden)]
+    InDoubt {
+        /// How long the store expects its doubt to last.
+        left: Duration,
+    },
 }
 
 impl Confirm {

@@ -18,6 +18,7 @@ pub(crate) enum Wait {
     Succeeds,
     Takes(Duration),
     Replies(ConfirmReply),
+    RepliesAfter(Duration, ConfirmReply),
     Fails,
 }
 
@@ -62,6 +63,10 @@ impl RecordStore for Confirming {
             Wait::Succeeds => {}
             Wait::Takes(time) => tokio::time::sleep(time).await,
             Wait::Replies(reply) => return Ok(reply),
+            Wait::RepliesAfter(time, reply) => {
+                tokio::time::sleep(time).await;
+                return Ok(reply);
+            }
             Wait::Fails => return Err(StoreError::Unavailable("demoted".into())),
         }
         self.store.confirm(request).await
