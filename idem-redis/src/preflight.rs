@@ -66,9 +66,9 @@ async fn examine(
             wait => wait,
         }
     };
-    // Even at the default level, a call that must not repeat waits for the replicas.
-    let rejects_wait =
-        level == Durability::Acknowledged && server.replicas().next().is_some() && rejects_wait(topology, key).await;
+    // At any level, a call that must not repeat waits for the replicas.
+    let rejects_wait = server.lists_replica() && rejects_wait(topology, key).await;
+    let hides_candidates = topology.sentinels().is_some() && topology.candidates().is_none();
     let mut members = String::new();
     let replicas = if topology.is_cluster() {
         members.extend(query(&node.connection(Purpose::Calls).await?, &["CLUSTER", "NODES"]).await?.map(text));
@@ -88,13 +88,14 @@ async fn examine(
     }));
     let online = online.await.into_iter().flatten().collect();
     let address = node.address().filter(|_| topology.is_cluster());
-    Ok(Primary { address, server, replicas, online, trial, rejects_wait })
+    Ok(Primary { address, server, replicas, online, trial, rejects_wait, hides_candidates })
 }
 
 /// Returns whether the server of `key` denies or lacks `WAIT`.
 async fn rejects_wait(topology: &Topology, key: &str) -> bool {
-    match trial(topology, key, Durability::Replicated { replicas: 0, timeout: Duration::from_millis(1) }).await {
-        Ok(outcome) => outcome != WaitOutcome::Reached,
+    // Kvrocks rejects a wait for no replicas.
+    match trial(topology, key, Durability::Replicated { replicas: 1, timeout: Duration::from_millis(1) }).await {
+        Ok(outcome) => matches!(outcome, WaitOutcome::Unsupported(_)),
         Err(error) => error.is_denied(),
     }
 }

@@ -10,6 +10,7 @@ use crate::address::Address;
 use crate::connection::{Connection, Deployment, Endpoint, Node, Purpose};
 use crate::error::{RedisCause, RequestError, UPSTREAM_FAILURE};
 use crate::info::{Expected, Info, text};
+use crate::replicas::Listed;
 use crate::risks::Risks;
 
 /// How long to wait for an AOF rewrite that may be creating the file.
@@ -26,13 +27,15 @@ pub(super) struct Server {
     pub(super) may_be_creating_aof: bool,
     /// Whether the user's ACL, rather than the server, hides the eviction policy.
     pub(super) lacks_memory_permission: bool,
+    pub(super) is_dragonfly: bool,
 }
 
 impl Server {
     pub(super) async fn read(node: &Node) -> Result<Self, RequestError> {
         let connection = node.connection(Purpose::Calls).await?;
         let lacks_memory_permission = !connection.risks().among(Risks::MAY_EVICT).is_empty();
-        let mut server = Self { lacks_memory_permission, ..Self::default() };
+        let is_dragonfly = connection.info().field("dragonfly_version").is_some();
+        let mut server = Self { lacks_memory_permission, is_dragonfly, ..Self::default() };
         let deadline = Instant::now() + REWRITE_TIMEOUT;
         loop {
             server.info = Info(query(&connection, &["INFO", "persistence"]).await?.map_or_default(text));
@@ -70,12 +73,18 @@ impl Server {
         self.config.get(name).map(String::as_str)
     }
 
+    /// Returns whether the server lists a replica for which calls can wait.
+    pub(super) fn lists_replica(&self) -> bool {
+        Listed::of(&self.info).connected > 0
+    }
+
     /// Returns each connected replica, and whether it is known to have received the data set.
     pub(super) fn replicas(&self) -> impl Iterator<Item = (Address, bool)> {
         (0..usize::MAX).map_while(|number| self.info.field(&format!("slave{number}"))).filter_map(|line| {
             let value = |name| line.split(',').find_map(|pair| pair.strip_prefix(name));
             let address = Address { host: value("ip=")?.to_owned(), port: value("port=")?.parse().ok()? };
-            Some((address, value("state=")? == "online"))
+            // Kvrocks lists only the replicas that are online, and omits their state.
+            Some((address, value("state=").is_none_or(|state| state == "online")))
         })
     }
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use idem_core::{Engine, Store};
 use idem_redis::RedisStore;
+use tempfile::NamedTempFile;
 use test_support::{RedisServer, expect_within};
 
 use crate::callers::{MAX_WAIT, record_of};
@@ -52,6 +53,16 @@ pub(crate) fn patient_store(url: &str) -> RedisStore {
 /// An engine whose timeouts outlast the test, so that a call hangs if it waits for an unresponsive server.
 pub(crate) fn without_timeouts(store: RedisStore) -> Engine {
     Engine::builder(store).store_timeout(Duration::from_hours(1)).build().expect("a valid timeout")
+}
+
+/// Returns how many lines that contain `text` are logged during `work`.
+pub(crate) async fn count_logged(text: &str, work: impl Future<Output = ()>) -> usize {
+    let file = NamedTempFile::new().unwrap();
+    // With a single subscriber, tracing lets a thread that has none disable a call site for all threads.
+    let _second = tracing::Dispatch::new(tracing_subscriber::registry());
+    let _log = tracing::subscriber::set_default(tracing_subscriber::fmt().with_writer(file.reopen().unwrap()).finish());
+    work.await;
+    std::fs::read_to_string(file).unwrap().matches(text).count()
 }
 
 /// Promotes a cluster replica without an election.

@@ -3,7 +3,9 @@
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
+use idem_core::{Error, ErrorKind, Policy};
 use idem_redis::{BuildError, RedisStoreBuilder};
 use test_support::{Cluster, RedisServer, expect_within, free_port};
 
@@ -116,7 +118,7 @@ async fn a_streams_publisher_replaces_a_connection_that_was_closed_for_being_idl
     for length in 1..=2 {
         let closed = async {
             loop {
-                tokio::time::sleep(std::time::Duration::from_millis(1100)).await;
+                tokio::time::sleep(Duration::from_millis(1100)).await;
                 if proxy.connections().open == 0 {
                     break;
                 }
@@ -141,6 +143,35 @@ async fn client_certificates_work_with_sentinels() {
     let builder = || RedisStoreBuilder::from_sentinels([format!("rediss://{NAME}:{port}")], "rediss://main").unwrap();
     assert_rejected(certificates.mutual(builder())).await;
     assert_serves(certificates.mutual(builder()).tls_server_name(NAME)).await;
+}
+
+#[tokio::test]
+async fn a_replica_that_has_left_is_asked_about_its_promotion_over_tls() {
+    let (primary, replica) = (server(), server());
+    let certificates = Certificates::create(primary.dir());
+    let primary_port = certificates.listen(&primary);
+    certificates.listen(&replica);
+    run(&replica, "CONFIG SET tls-replication yes");
+    run(&replica, &format!("REPLICAOF 127.0.0.1 {primary_port}"));
+    expect_within(MAX_WAIT, || replica.is_in_sync());
+    let files = certificates.directives().join("\n");
+    let config = format!("{files}\ntls-replication yes\nsentinel monitor main 127.0.0.1 {primary_port} 9\n");
+    let port = free_port().unwrap();
+    let sentinel = RedisServer::builder().config_file(format!("tls-port {port}\n{config}")).args(["--sentinel"]);
+    let sentinel = sentinel.start().unwrap();
+    expect_within(MAX_WAIT, || reply(&sentinel, "INFO sentinel").contains("slaves=1,"));
+
+    let builder = RedisStoreBuilder::from_sentinels([format!("rediss://{NAME}:{port}")], "rediss://main").unwrap();
+    let engine = patient(certificates.mutual(builder).tls_server_name(NAME).build().unwrap());
+    let pay = async |key| {
+        let call = engine.operation("pay").policy(Policy::new().lease(Duration::from_secs(8))).key(key).at_most_once();
+        call.run(async |_| Ok::<_, Error>(())).await.map_err(|error| error.kind())
+    };
+    run(&replica, &format!("REPLICAOF 127.0.0.1 {}", free_port().unwrap()));
+    expect_within(MAX_WAIT, || primary.info("replication").contains("connected_slaves:0"));
+    assert_eq!(pay("still a replica").await, Ok(()));
+    run(&replica, "REPLICAOF NO ONE");
+    assert_eq!(pay("promoted").await, Err(ErrorKind::NotDurable));
 }
 
 #[tokio::test]

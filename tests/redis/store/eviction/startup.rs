@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use idem_core::preflight::{Fault, Grade};
 use idem_core::{CachedStore, Engine, EngineBuilder, Error, Fallback, OnCrash, Policy, Store};
-use tempfile::NamedTempFile;
 use test_support::Monitor;
 
 use super::{SECTIONS, allowing, assert_refused, evict, evicting_server, pay, payment, repair, store};
 use crate::callers::call;
+use crate::servers::count_logged;
 use crate::servers::{PATIENT_TIMEOUT, has_record, patient, run, server};
 
 fn for_payments(store: impl Store) -> EngineBuilder {
@@ -20,16 +20,6 @@ async fn assert_not_ready(builder: EngineBuilder) {
     let message = engine.ready().await.unwrap_err().to_string();
     assert!(message.contains("maxmemory-policy noeviction") && message.contains("allow_eviction"), "{message}");
     assert_refused(call(&engine, "k").await);
-}
-
-/// Returns how many lines that contain `text` are logged during `work`.
-async fn count_logged(text: &str, work: impl Future<Output = ()>) -> usize {
-    let file = NamedTempFile::new().unwrap();
-    // With a single subscriber, tracing lets a thread that has none disable a call site for all threads.
-    let _second = tracing::Dispatch::new(tracing_subscriber::registry());
-    let _log = tracing::subscriber::set_default(tracing_subscriber::fmt().with_writer(file.reopen().unwrap()).finish());
-    work.await;
-    std::fs::read_to_string(file).unwrap().matches(text).count()
 }
 
 #[tokio::test]
