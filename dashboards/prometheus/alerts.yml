@@ -222,7 +222,7 @@ groups:
           severity: "warning"
         annotations:
           action: "Check that every replica is connected and keeping up, and check the disk's fsync latency."
-          description: "Calls fail without running, or return results that a failover or a host crash could lose."
+          description: "Calls fail without running, start without a replica, or return results that a failover or a host crash could lose."
           runbook: "dashboards/runbook.md#idemnotdurable"
           summary: "Writes of {{ $labels.operation }} are not reaching their durability level"
       - alert: IdemLostRecords
