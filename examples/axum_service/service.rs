@@ -97,8 +97,8 @@ enum BookingError {
 }
 
 // After a timeout or a crash, the courier may have the booking, so `at_most_once` blocks the key. If the courier can be
-// queried, add `recover`. axum drops the handler of a client that disconnects, so `detach` finishes the booking, and
-// the client's retry gets its receipt.
+// queried, add `recover`, with a `recover_after` that outlasts its slowest request. axum drops the handler of a client
+// that disconnects, so `detach` finishes the booking, and the client's retry gets its receipt.
 #[idempotent(
     name = "pickups.book",
     scope = tenant,

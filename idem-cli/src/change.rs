@@ -123,7 +123,7 @@ impl Change {
             Self::Erase => ("Leave the key finished, without a result.", "Fails with ResultNotKept without running."),
             Self::Unknown => (
                 if has_result { "Delete the result and block the key." } else { "Block the key." },
-                "Fails with UnknownOutcome, unless the operation has `recover` without `recover_after`.",
+                "Fails with UnknownOutcome, unless the operation has `recover_after = \"at once\"`.",
             ),
             _ if before == Expect::InFlight => {
                 ("Revoke the lease.", "Runs the operation, possibly concurrently with this attempt.")

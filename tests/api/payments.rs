@@ -71,8 +71,11 @@ impl Payments {
         self.provider(card).await
     }
 
-    #[idempotent(name = "limited", key = limit, at_most_once, skip(found), recover = async { found.clone() },
-        policy = Policy::inherit().max_attempts(limit.try_into().expect("a limit")))]
+    #[idempotent(
+        name = "limited", key = limit, at_most_once, skip(found),
+        recover = async { found.clone() }, recover_after = "at once",
+        policy = Policy::inherit().max_attempts(limit.try_into().expect("a limit")),
+    )]
     async fn limited(&self, limit: u32, found: Result<Option<u32>, PayError>) -> Result<u32, PayError> {
         self.provider("times out").await
     }
@@ -181,7 +184,7 @@ async fn a_released_key_at_the_limit_needs_no_lookup() {
     let call = async || {
         let call = engine.operation("charge").policy(Policy::new().max_attempts(NonZeroU32::MIN)).key("a");
         let call = call.errors(idem::call::Errors::new().unknown(|_| false));
-        call.recover(async || panic!("the lookup ran")).run(async |_| Err::<u32, _>(PayError::Declined)).await
+        call.recover(async || panic!("the lookup ran")).at_once().run(async |_| Err::<u32, _>(PayError::Declined)).await
     };
     assert_eq!(call().await, Err(PayError::Declined));
     assert_eq!(kind(call().await), ErrorKind::Exhausted);

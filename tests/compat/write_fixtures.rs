@@ -73,7 +73,7 @@ async fn attempt(engine: &Engine, case: &str, policy: Policy, step: &str, recove
     let call = states::call(engine, case, policy, 5, step == "timeout");
     let run = async {
         if recovers {
-            call.recover(async || body().await.map(Some)).run(async |_| body().await).await
+            call.recover(async || body().await.map(Some)).at_once().run(async |_| body().await).await
         } else {
             call.run(async |_| body().await).await
         }

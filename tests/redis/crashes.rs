@@ -258,7 +258,7 @@ async fn a_process_that_was_stopped_past_its_lease_does_not_resume_after_a_recov
     kill("STOP", child.id());
 
     let recover = async || {
-        let call = engine.operation("charge").key("k").recover(async || Ok(None));
+        let call = engine.operation("charge").key("k").recover(async || Ok(None)).at_once();
         call.run(async |_| Ok::<_, Error>(())).await
     };
     let mut recovered = recover().await;

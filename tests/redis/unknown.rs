@@ -32,7 +32,7 @@ async fn child_that_works_and_hangs() {
             println!("began");
             std::future::pending::<Result<Option<u32>, Error>>().await
         };
-        job(&engine).recover(lookup).run(body).await.expect("killed before it returns");
+        job(&engine).recover(lookup).at_once().run(body).await.expect("killed before it returns");
     } else {
         job(&engine).run(body).await.expect("killed before it returns");
     }
@@ -165,7 +165,7 @@ async fn under_recover_no_body_runs_until_recovery_succeeds_even_after_another_k
     assert_eq!(kind(without_lookup), ErrorKind::UnknownOutcome);
     let runs = Runs::default();
     let recover_with = async |result: Result<Option<u32>, Error>| {
-        let call = job(&engine).recover(async || result);
+        let call = job(&engine).recover(async || result).at_once();
         call.run(async |attempt| {
             runs.add();
             assert!(attempt.is_takeover());
@@ -188,7 +188,7 @@ async fn a_recovered_result_is_replayed_and_the_body_never_runs() {
     kill_a_worker(&server, "rerun");
     until_crashed(&engine).await;
     let never = async |_: Attempt| -> Result<u32, Error> { panic!("the body runs") };
-    assert_eq!(job(&engine).recover(async || Ok(Some(9))).run(never).await.expect("recovered"), 9);
+    assert_eq!(job(&engine).recover(async || Ok(Some(9))).at_once().run(never).await.expect("recovered"), 9);
     assert_eq!(job(&engine).run(never).await.expect("replayed"), 9);
 }
 

@@ -204,7 +204,7 @@ async fn forget_frees_a_key_that_is_bound_after_a_lookup_and_a_decline() {
                 let call = shop.engine.operation("pay").key(&order).fingerprint(card).at_most_once();
                 let errors = Errors::new();
                 let errors = if card == "declined" { errors.reject(|_| true) } else { errors };
-                call.errors(errors).recover(async || Ok(None)).run(async |_| reply).await
+                call.errors(errors).recover(async || Ok(None)).at_once().run(async |_| reply).await
             };
             let call = shop.engine.operation("pay").key(&order).fingerprint("declined").at_most_once();
             assert_eq!(call.run(async |_| Err::<(), _>(None::<Error>)).await, Err(None));

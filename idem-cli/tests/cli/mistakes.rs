@@ -97,7 +97,7 @@ async fn run_again_is_taken_back() {
         let resolve = format!("idem resolve {} --yes", shell.target("pay::a"));
         shell.exits(0, &format!("{resolve} --run-again && {resolve} --unknown && {resolve} --unknown"));
         shell.exits(4, &format!("{resolve} --run-again"));
-        shell.prints(0, "idem show pay::a", "`recover` without `recover_after`");
+        shell.prints(0, "idem show pay::a", r#"`recover_after = "at once"`"#);
         assert_eq!(shop.pay("a").await, Err(Some(ErrorKind::UnknownOutcome)));
         shell.exits(0, &format!("idem resolve {} --completed 7 --yes", shell.target("pay::a")));
         assert_eq!(shop.pay("a").await, Ok(7));

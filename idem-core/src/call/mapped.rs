@@ -3,6 +3,7 @@
 use std::fmt;
 
 use super::attempt::Attempt;
+use super::recovering::Timed;
 use super::{Call, Judged, Recovering};
 use crate::error::Error;
 use crate::outcome::Keepable;
@@ -18,8 +19,8 @@ pub struct Mapped<C, E> {
 
 impl Call {
     /// Converts idem's errors with `map_err`, so that the body's error type does not need `From<idem::Error>`. The
-    /// body's own errors are returned unchanged. Call this last, after any [`errors`](Self::errors) or
-    /// [`recover`](Self::recover).
+    /// body's own errors are returned unchanged. Call this last, after any [`errors`](Self::errors), and after
+    /// [`recover`](Self::recover) and its delay.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> std::io::Result<()> {
@@ -44,6 +45,17 @@ impl<E, A> Recovering<E, A> {
     /// Converts idem's errors. See [`Call::map_err`].
     pub fn map_err(self, map_err: fn(Error) -> E) -> Mapped<Self, E> {
         Mapped { call: self, map_err }
+    }
+}
+
+impl<E, A> Recovering<E, A, false> {
+    /// Exists only for its compile error.
+    #[doc(hidden)]
+    pub fn map_err(self, map_err: fn(Error) -> E) -> Mapped<Recovering<E, A>, E>
+    where
+        Self: Timed,
+    {
+        self.at_once().map_err(map_err)
     }
 }
 

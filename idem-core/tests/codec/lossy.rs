@@ -141,7 +141,7 @@ async fn a_recovered_result_is_checked() {
     let reported = report_of(async {
         block(&engine).await;
         let call = engine.operation("create").key("k").errors(Errors::<Error>::new());
-        let recovered = call.recover(async || Ok(Some(model(7)))).run(async |_| Ok(model(8))).await;
+        let recovered = call.recover(async || Ok(Some(model(7)))).at_once().run(async |_| Ok(model(8))).await;
         assert_eq!(recovered.unwrap(), model(7));
         assert_eq!(create(&engine, "k", 9).await, Err(ErrorKind::ResultNotKept));
     })

@@ -18,7 +18,7 @@ async fn a_closure_inside_another_call_has_its_own_attempt() {
         Ok::<_, Error>(vec![
             call(1).run(|_| mail()).await?,
             call(2).errors(Errors::new()).run(|_| mail()).await?,
-            call(3).recover(async || Ok(None)).run(|_| mail()).await?,
+            call(3).recover(async || Ok(None)).at_once().run(|_| mail()).await?,
             call(4).map_err(|error| error).run(|_| mail()).await?,
         ])
     });

@@ -86,7 +86,7 @@ async fn recover(engine: &Engine) -> [String; 2] {
         looked_up = sent(send(&Attempt::current(), PayError::TimedOut).await).expect("a key");
         Ok(None)
     };
-    let call = payment(engine).at_most_once().recover(lookup);
+    let call = payment(engine).at_most_once().recover(lookup).at_once();
     let result = call.run(async |attempt| send(&attempt, PayError::Failed).await).await;
     [looked_up, sent(result).expect("a key")]
 }

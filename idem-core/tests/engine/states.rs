@@ -161,7 +161,7 @@ async fn recover_runs_before_the_body_and_its_result_is_stored() {
             lookups.fetch_add(1, Ordering::SeqCst);
             result
         };
-        pay(&engine).recover(look_up).run(async |attempt| Ok::<_, PayError>(100 + attempt.number())).await
+        pay(&engine).recover(look_up).at_once().run(async |attempt| Ok::<_, PayError>(100 + attempt.number())).await
     };
     crashes(pay(&engine)).await;
     // A failed lookup leaves the outcome unknown.
@@ -178,7 +178,7 @@ async fn recover_runs_before_the_body_and_its_result_is_stored() {
 async fn the_body_runs_as_a_takeover_if_recover_finds_nothing() {
     let engine = engine(POLICY);
     crashes(pay(&engine)).await;
-    let call = pay(&engine).recover(async || Ok(None));
+    let call = pay(&engine).recover(async || Ok(None)).at_once();
     let ran = call.run(async |attempt| Ok::<_, Error>((attempt.number(), attempt.is_takeover()))).await;
     assert_eq!(ran.expect("it runs"), (2, true));
 }
@@ -190,12 +190,12 @@ async fn an_unknown_outcome_survives_a_crash_during_recovery() {
         crashes(pay(&engine)).await;
         let look_up = async || if begun { Ok(None) } else { std::future::pending().await };
         let recovering =
-            pay(&engine).recover(look_up).run(async |_| std::future::pending::<Result<u32, Error>>().await);
+            pay(&engine).recover(look_up).at_once().run(async |_| std::future::pending::<Result<u32, Error>>().await);
         assert!(timeout(Duration::from_millis(10), recovering).await.is_err());
         sleep(LEASE * 2).await;
         // The recovery never settled the outcome, so even a caller that reruns after a crash is blocked.
         assert_eq!(attempt(pay(&engine)).await, Err(ErrorKind::UnknownOutcome));
-        let with_lookup = pay(&engine).recover(async || Ok(Some(3)));
+        let with_lookup = pay(&engine).recover(async || Ok(Some(3))).at_once();
         assert_eq!(with_lookup.run(async |_| Ok::<u32, Error>(4)).await.expect("recovered"), 3);
     }
 }
@@ -204,7 +204,7 @@ async fn an_unknown_outcome_survives_a_crash_during_recovery() {
 async fn on_crash_recover_without_a_recover_function_is_a_configuration_error() {
     let engine = engine(POLICY.on_crash(OnCrash::Recover));
     assert_eq!(attempt(pay(&engine)).await, Err(ErrorKind::Config));
-    let with_lookup = pay(&engine).recover(async || Ok(None));
+    let with_lookup = pay(&engine).recover(async || Ok(None)).at_once();
     assert_eq!(with_lookup.run(async |_| Ok::<u32, Error>(4)).await.expect("it runs"), 4);
 }
 
@@ -333,7 +333,8 @@ async fn after_a_recovery_that_outlasted_the_lease_the_body_does_not_begin() {
         sleep(LEASE * 2).await;
         Ok(None)
     };
-    let late = pay(&engine).recover(look_up).run(async |_| -> Result<u32, Error> { panic!("the body runs") }).await;
+    let late =
+        pay(&engine).recover(look_up).at_once().run(async |_| -> Result<u32, Error> { panic!("the body runs") }).await;
     assert_eq!(late.expect_err("too late").kind(), ErrorKind::UnknownOutcome);
     sleep(Duration::from_secs(1)).await;
     assert_eq!(status(&engine).await.0, Status::Crashed);
@@ -344,7 +345,7 @@ async fn after_a_recovery_that_outlasted_the_lease_the_body_does_not_begin() {
 async fn a_takeover_is_remembered_for_longer_than_a_failure() {
     let engine = engine(POLICY.retention(LEASE * 2));
     crashes(pay(&engine)).await;
-    let recovering = pay(&engine).errors(Errors::new().unknown(|_| false)).recover(async || Ok(None));
+    let recovering = pay(&engine).errors(Errors::new().unknown(|_| false)).recover(async || Ok(None)).at_once();
     assert_eq!(recovering.run(async |_| Err::<u32, _>(PayError::Busy)).await, Err(PayError::Busy));
     sleep(LEASE * 3).await;
     assert_eq!(attempt(pay(&engine)).await, Ok((3, true)));

@@ -130,7 +130,7 @@ async fn an_expired_step_is_looked_up_in_the_same_retry() {
         Ok(Some(1))
     };
     for _ in 0..60 {
-        let step = async { shop.call("charge", PLAIN).recover(lookup).run(async |_| shop.pay()).await };
+        let step = async { shop.call("charge", PLAIN).recover(lookup).at_once().run(async |_| shop.pay()).await };
         assert_eq!(shop.attempt(async { step.await.and(Err(Failed::Warehouse)) }).await, Err(Failed::Warehouse));
         sleep(HOUR).await;
     }

@@ -99,7 +99,7 @@ async fn a_crash_with_a_horizon_is_blocked_although_the_samplers_engine_would_ru
 async fn a_crashed_recovery_is_blocked_for_a_plain_call() {
     let scenario = async |own: &Engine, other: &Engine| {
         time_out(own).await;
-        let call = call(other, EXPIRING_PAYMENT, "k").recover(async || Ok::<Option<()>, Error>(None));
+        let call = call(other, EXPIRING_PAYMENT, "k").recover(async || Ok::<Option<()>, Error>(None)).at_once();
         let body = async |_| pending::<Result<(), Error>>().await;
         timeout(LEASE / 2, call.run(body)).await.expect_err("it is cancelled");
         sleep(LEASE * 2).await;

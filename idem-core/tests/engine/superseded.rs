@@ -31,7 +31,7 @@ async fn warnings(engine: &Engine, slow: impl Future<Output = Result<u32, PayErr
     let (traced, _tracing) = Traced::begin();
     let successor = async {
         sleep(SECOND * 4).await;
-        call(engine).recover(async || Ok(None)).run(async |_| Ok::<_, Error>(2)).await
+        call(engine).recover(async || Ok(None)).at_once().run(async |_| Ok::<_, Error>(2)).await
     };
     let (slow, successor) = tokio::join!(slow, successor);
     assert_eq!(successor, Ok(2));
@@ -73,6 +73,6 @@ async fn the_result_of_a_lookup_is_not_logged() {
         sleep(SECOND * 4 + SECOND / 1000).await;
         Ok(Some(1))
     };
-    let slow = call(&engine).recover(look_up).run(async |_| Ok(1));
+    let slow = call(&engine).recover(look_up).at_once().run(async |_| Ok(1));
     assert_eq!(warnings(&engine, slow).await, [""; 0]);
 }

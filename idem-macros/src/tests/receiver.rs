@@ -137,7 +137,10 @@ fn the_attribute_accounts_for_the_fields_that_it_names() {
     let all = ["self.tenant", "self.config.tenant", "self.config.url"];
     for (args, expected) in [
         ("key = id, skip_all", &all[..]),
-        ("key = id, engine = self.config, policy = self.config, recover = f(self.tenant)", &all),
+        (
+            "key = id, engine = self.config, policy = self.config, recover = f(self.tenant), recover_after = \"5m\"",
+            &all,
+        ),
         ("key = id, scope = tenant_of(self)", &all),
         ("key = id, fingerprint = self::hash(note)", &all),
         ("key = (self.tenant, id)", &all[1..]),
@@ -157,7 +160,7 @@ fn the_attribute_accounts_for_the_fields_that_it_names() {
     ] {
         assert_checked(args, body, expected);
     }
-    assert_checked("key = id, recover = f(self.tenant)", "", &[]);
+    assert_checked("key = id, recover = f(self.tenant), recover_after = \"5m\"", "", &[]);
 }
 
 #[test]

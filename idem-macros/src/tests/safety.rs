@@ -30,7 +30,7 @@ fn a_function_that_must_not_repeat_needs_a_name() {
     let item = quote! { async fn f(db: &Db, id: u8) -> R { todo!() } };
     for (option, keyword) in [
         (quote!(at_most_once), "at_most_once"),
-        (quote!(recover = find(id)), "recover"),
+        (quote!(recover = find(id), recover_after = "5m"), "recover"),
         (quote!(unknown = is_timeout), "unknown"),
         (quote!(tx = db), "tx"),
     ] {

@@ -29,7 +29,10 @@ fn explore<E: std::fmt::Debug>(
     })
 }
 
-#[idempotent(name = "explore.charge", key = order, skip(bank), unknown = |_| false, recover = bank.find("charge"))]
+#[idempotent(
+    name = "explore.charge", key = order, skip(bank), unknown = |_| false,
+    recover = bank.find("charge"), recover_after = "at once",
+)]
 async fn charge(bank: &Bank, order: u32) -> Result<(), Error> {
     bank.book("charge").await;
     Ok(())
@@ -52,7 +55,10 @@ fn finds_a_charge_that_is_repeated_because_a_later_step_fails() {
     async fn find(bank: &Bank) -> Result<Option<()>, BoxError> {
         Ok(bank.find("charge").await?)
     }
-    #[idempotent(name = "explore.wrong", key = order, skip(bank), unknown = |_| false, recover = find(bank))]
+    #[idempotent(
+        name = "explore.wrong", key = order, skip(bank), unknown = |_| false,
+        recover = find(bank), recover_after = "at once",
+    )]
     async fn wrong(bank: &Bank, order: u32) -> Result<(), BoxError> {
         bank.book("charge").await;
         Ok(error_point("mailing the receipt").await?)
@@ -100,7 +106,7 @@ fn a_sibling_does_not_run_after_the_crash() {
     }
     #[idempotent(
         name = "explore.transfer", key = order, skip(ledger, proof),
-        unknown = |_| false, recover = async { Ok(ledger.has(proof).then_some(())) },
+        unknown = |_| false, recover = async { Ok(ledger.has(proof).then_some(())) }, recover_after = "at once",
     )]
     async fn transfer(ledger: &Ledger, order: u32, proof: &[&'static str]) -> Result<(), Error> {
         join!(ledger.book("debit"), ledger.book("credit"));
@@ -134,7 +140,8 @@ fn finds_a_recovery_that_checks_any_one_of_three_branches() {
         Ok(proof.iter().all(|entry| bank.entries().contains(entry)).then_some(()))
     }
     #[idempotent(
-        name = "explore.transfer", key = order, skip(bank, proof), unknown = |_| false, recover = find(bank, proof)
+        name = "explore.transfer", key = order, skip(bank, proof), unknown = |_| false,
+        recover = find(bank, proof), recover_after = "at once"
     )]
     async fn transfer(bank: &Bank, order: u32, proof: &[&'static str]) -> Result<(), Error> {
         let fee = async {

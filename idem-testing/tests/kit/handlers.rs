@@ -25,7 +25,10 @@ fn finds_a_charge_that_a_takeover_repeats() {
         bank.book("charge").await;
         Ok(())
     }
-    #[idempotent(name = "handlers.fixed", key = order, skip(bank), unknown = |_| false, recover = bank.find("charge"))]
+    #[idempotent(
+        name = "handlers.fixed", key = order, skip(bank), unknown = |_| false,
+        recover = bank.find("charge"), recover_after = "at once",
+    )]
     async fn fixed(bank: &Bank, order: u32) -> Result<(), Error> {
         bank.book("charge").await;
         Ok(())
@@ -57,11 +60,17 @@ fn finds_a_recovery_that_accepts_half_a_transfer() {
         bank.book_once("to", "credit").await;
         Ok(())
     }
-    #[idempotent(name = "handlers.wrong", key = order, skip(bank), unknown = |_| false, recover = bank.find("debit"))]
+    #[idempotent(
+        name = "handlers.wrong", key = order, skip(bank), unknown = |_| false,
+        recover = bank.find("debit"), recover_after = "at once",
+    )]
     async fn wrong(bank: &Bank, order: u32) -> Result<(), Error> {
         transfer(bank).await
     }
-    #[idempotent(name = "handlers.fixed", key = order, skip(bank), unknown = |_| false, recover = bank.find("credit"))]
+    #[idempotent(
+        name = "handlers.fixed", key = order, skip(bank), unknown = |_| false,
+        recover = bank.find("credit"), recover_after = "at once",
+    )]
     async fn fixed(bank: &Bank, order: u32) -> Result<(), Error> {
         transfer(bank).await
     }

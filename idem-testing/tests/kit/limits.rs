@@ -19,7 +19,10 @@ fn on_both_clocks() -> [Simulation<'static, Bank>; 2] {
     [simulation(), Simulation::with_io(async |_| Bank::default())].map(|simulation| simulation.time_limit(LIMIT))
 }
 
-#[idempotent(name = "limits.charge", key = order, skip(bank), unknown = |_| false, recover = bank.find("charge"))]
+#[idempotent(
+    name = "limits.charge", key = order, skip(bank), unknown = |_| false,
+    recover = bank.find("charge"), recover_after = "at once",
+)]
 async fn charge(bank: &Bank, order: u32) -> Result<(), Error> {
     bank.book("charge").await;
     Ok(())

@@ -53,7 +53,10 @@ fn the_manual_has_this_bank_and_these_durations() {
     }
 }
 
-#[idempotent(name = "payments.pay", key = order, skip(bank), at_most_once, recover = bank.find_charge())]
+#[idempotent(
+    name = "payments.pay", key = order, skip(bank), at_most_once,
+    recover = bank.find_charge(), recover_after = "at once",
+)]
 async fn pay(bank: &FakeBank, order: u32) -> Result<()> {
     timeout(TIMEOUT, bank.charge()).await?
 }
@@ -61,7 +64,8 @@ async fn pay(bank: &FakeBank, order: u32) -> Result<()> {
 #[test]
 fn finds_a_payment_that_rejects_a_lost_reply() {
     #[idempotent(
-        name = "payments.wrong", key = order, skip(bank), at_most_once, recover = bank.find_charge(), reject = |_| true
+        name = "payments.wrong", key = order, skip(bank), at_most_once,
+        recover = bank.find_charge(), recover_after = "at once", reject = |_| true
     )]
     async fn wrong(bank: &FakeBank, order: u32) -> Result<()> {
         bank.charge().await
@@ -77,7 +81,7 @@ fn finds_a_payment_that_rejects_its_timeout_if_the_delay_exceeds_it() {
     }
     #[idempotent(
         name = "payments.wrong", key = order, skip(bank),
-        at_most_once, recover = bank.find_charge(), reject = is_timeout,
+        at_most_once, recover = bank.find_charge(), recover_after = "at once", reject = is_timeout,
     )]
     async fn wrong(bank: &FakeBank, order: u32) -> Result<()> {
         timeout(TIMEOUT, bank.charge()).await?
@@ -120,7 +124,9 @@ fn the_check_waits_for_a_delayed_request_that_outlives_its_call() {
     async fn find(bank: &Bank) -> Result<Option<()>> {
         Ok(bank.find("charge").await?)
     }
-    #[idempotent(name = "payments.pay", key = order, skip(bank), at_most_once, recover = find(bank))]
+    #[idempotent(
+        name = "payments.pay", key = order, skip(bank), at_most_once, recover = find(bank), recover_after = "at once",
+    )]
     async fn pay(bank: &Bank, order: u32, has_key: bool) -> Result<()> {
         send(bank.clone(), has_key).await
     }
@@ -164,7 +170,8 @@ fn always_finds_a_repeated_charge_whose_latency_varies() {
         Ok(())
     }
     #[idempotent(
-        name = "payments.fixed", key = order, skip(bank, latency), at_most_once, recover = bank.find("charge")
+        name = "payments.fixed", key = order, skip(bank, latency), at_most_once,
+        recover = bank.find("charge"), recover_after = "at once"
     )]
     async fn fixed(bank: &Bank, latency: &Latency, order: u32) -> Result<(), Error> {
         latency.pass().await;

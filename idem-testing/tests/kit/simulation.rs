@@ -187,7 +187,8 @@ fn does_not_blame_duplicates_for_nondeterministic_state() {
 #[test]
 fn a_correct_handler_passes_with_a_durability_level() {
     #[idempotent(
-        name = "simulation.charge", key = order, skip(bank), unknown = |_| false, recover = bank.find("charge")
+        name = "simulation.charge", key = order, skip(bank), unknown = |_| false,
+        recover = bank.find("charge"), recover_after = "at once"
     )]
     async fn charge(bank: &Bank, order: u32) -> Result<(), Error> {
         bank.book("charge").await;

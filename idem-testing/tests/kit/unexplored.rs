@@ -23,7 +23,10 @@ async fn wrong(bank: &Bank, order: u32) -> Result<(), Error> {
     Ok(())
 }
 
-#[idempotent(name = "unexplored.fixed", key = order, skip(bank), at_most_once, recover = bank.find("charge"))]
+#[idempotent(
+    name = "unexplored.fixed", key = order, skip(bank), at_most_once,
+    recover = bank.find("charge"), recover_after = "at once",
+)]
 async fn fixed(bank: &Bank, order: u32) -> Result<(), Error> {
     bank.book("charge").await;
     Ok(())

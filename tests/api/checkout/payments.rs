@@ -94,6 +94,7 @@ impl Payments {
         retention = "30d",
         at_most_once,
         recover = self.find_charge(order),
+        recover_after = "at once",
         reject = |error| matches!(error, PayError::Declined | PayError::Unreachable),
         detach,
     )]
@@ -118,13 +119,19 @@ impl Payments {
         self.send(card).await
     }
 
-    #[idempotent(name = "payments.charge", key = order, at_most_once, recover = self.find_charge(order),
-        reject = |error| matches!(error, PayError::Declined | PayError::Unreachable))]
+    #[idempotent(
+        name = "payments.charge", key = order, at_most_once,
+        recover = self.find_charge(order), recover_after = "at once",
+        reject = |error| matches!(error, PayError::Declined | PayError::Unreachable),
+    )]
     async fn comparing_the_card(&self, order: &str, card: &str) -> Result<String, PayError> {
         self.send(card).await
     }
 
-    #[idempotent(name = "payments.charge", key = order, skip(card), recover = self.find_charge(order), unknown = |_| false)]
+    #[idempotent(
+        name = "payments.charge", key = order, skip(card),
+        recover = self.find_charge(order), recover_after = "at once", unknown = |_| false,
+    )]
     async fn after_crashes_only(&self, order: &str, card: &str) -> Result<String, PayError> {
         self.send(card).await
     }

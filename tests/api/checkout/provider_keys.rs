@@ -54,7 +54,7 @@ async fn a_lookup_sees_the_old_key_and_changes_it_once() {
         Ok(None)
     };
     for _ in 0..2 {
-        let call = engine.operation("pay").key("a").at_most_once().recover(lookup);
+        let call = engine.operation("pay").key("a").at_most_once().recover(lookup).at_once();
         let body = async |_| {
             note("charge", PayError::Provider).await;
             note("charge", PayError::Provider).await;

@@ -78,7 +78,8 @@ async fn once(provider: &Provider<'_>, order: &str, cents: u32) -> Result<String
 
 #[idempotent(
     name = "payments.charge", key = order, skip(provider), lease = "1h", at_most_once,
-    keep = is_final, reject = |error| matches!(error, Failure::Invalid), recover = async { provider.look_up() },
+    keep = is_final, reject = |error| matches!(error, Failure::Invalid),
+    recover = async { provider.look_up() }, recover_after = "at once",
 )]
 async fn once_with_lookup(provider: &Provider<'_>, order: &str, cents: u32) -> Result<String, Failure> {
     provider.submit().await
@@ -86,7 +87,8 @@ async fn once_with_lookup(provider: &Provider<'_>, order: &str, cents: u32) -> R
 
 #[idempotent(
     name = "payments.charge", key = order, skip(provider), lease = "1h", unknown = |_| false,
-    keep = is_final, reject = |error| matches!(error, Failure::Invalid), recover = async { provider.look_up() },
+    keep = is_final, reject = |error| matches!(error, Failure::Invalid),
+    recover = async { provider.look_up() }, recover_after = "at once",
 )]
 async fn lookup_alone(provider: &Provider<'_>, order: &str, cents: u32) -> Result<String, Failure> {
     provider.submit().await

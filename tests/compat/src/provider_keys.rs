@@ -53,7 +53,8 @@ async fn look_up(events: &Events) -> Result<Option<String>, Failure> {
 /// Sends a charge, to which the provider responds as `step` says.
 #[idempotent(
     name = "payments.charge", scope = TENANT, key = order, skip(events, step), at_most_once,
-    reject = |error| matches!(error, Failure::Declined(_) | Failure::Invalid), recover = look_up(events),
+    reject = |error| matches!(error, Failure::Declined(_) | Failure::Invalid),
+    recover = look_up(events), recover_after = "at once",
 )]
 async fn charge(events: &Events, order: &str, step: &str) -> Result<String, Failure> {
     let request = async |key| {

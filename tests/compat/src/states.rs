@@ -55,8 +55,11 @@ pub async fn probe(server: &impl Server, engine: &Engine, case: &str, records: &
                 note("recover".to_owned());
                 Ok(None)
             };
-            let result =
-                if on_crash == OnCrash::Recover { call.recover(recover).run(body).await } else { call.run(body).await };
+            let result = if on_crash == OnCrash::Recover {
+                call.recover(recover).at_once().run(body).await
+            } else {
+                call.run(body).await
+            };
             note(match result {
                 Ok(value) => value,
                 // This kind was renamed, and only it has a fencing token.

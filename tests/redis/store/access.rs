@@ -56,7 +56,7 @@ async fn every_kind_of_call_needs_only_the_permissions_for_calls() {
         assert_eq!(call("old", "failed").run(fail).await, Err(None));
         assert_eq!(call("new", "failed").run(renewed).await.map_err(|error| error.kind()), Err(ErrorKind::Exhausted));
         assert_eq!(call("old", "unknown").at_most_once().run(fail).await, Err(None));
-        assert_eq!(call("new", "unknown").recover(async || Ok(Some(2))).run(renewed).await, Ok(2));
+        assert_eq!(call("new", "unknown").recover(async || Ok(Some(2))).at_once().run(renewed).await, Ok(2));
         assert_eq!(call("new", "unknown").run(renewed).await, Ok(2));
     }
     assert_eq!(server.command(&["ACL", "LOG"]).expect("ACL LOG"), Reply::Array(Vec::new()));

@@ -118,7 +118,8 @@ async fn each_call_that_must_not_repeat_is_refused_and_others_run() {
         assert_refused(pay(&engine, "k").await);
         assert_refused(runs(with_policy(&engine, refusing, "k")).await);
         assert_refused(runs(with_policy(&engine, refusing.on_outage(OnOutage::RunUnprotected), "k")).await);
-        let recovering = || with_policy(&engine, Policy::new(), "k").recover(async || Ok::<Option<()>, Error>(None));
+        let recovering =
+            || with_policy(&engine, Policy::new(), "k").recover(async || Ok::<Option<()>, Error>(None)).at_once();
         assert_refused(recovering().run(async |_| Ok(())).await);
         assert_refused(recovering().after(Duration::from_secs(1)).run(async |_| Ok(())).await);
         assert!(!has_record(&server, "k"));
@@ -165,7 +166,7 @@ async fn existing_records_are_served_and_continued() {
     assert_eq!(pay(&engine, "freed").await, Ok(true));
     assert_eq!(pay(&engine, "unknown").await.unwrap_err().kind(), ErrorKind::UnknownOutcome);
     for key in ["unknown", "crashed"] {
-        let recovering = payment(&engine, key).recover(async || Ok::<_, Error>(Some("found".to_owned())));
+        let recovering = payment(&engine, key).recover(async || Ok::<_, Error>(Some("found".to_owned()))).at_once();
         assert_eq!(recovering.run(async |_| Ok("charged".to_owned())).await.as_deref(), Ok("found"));
     }
 }

@@ -10,7 +10,8 @@ use crate::support::scripted::{Fault, Scripted};
 /// Makes a call whose lookup, if it has one, finds nothing. Returns the key that it has sent.
 async fn pay(engine: &Engine, respond: Respond) -> String {
     let call = payment(engine).at_most_once().errors(Errors::new().reject(is_declined));
-    sent(call.recover(async || Ok(None)).run(async |attempt| send(&attempt, respond).await).await).expect("a key")
+    sent(call.recover(async || Ok(None)).at_once().run(async |attempt| send(&attempt, respond).await).await)
+        .expect("a key")
 }
 
 async fn run_again(engine: &Engine) {

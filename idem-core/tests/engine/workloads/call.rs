@@ -120,7 +120,7 @@ async fn run(entry: Entry, call: idem_core::Call) {
     let body = async |attempt| body::run(running, attempt).await.map(Outcome::from);
     let result = async {
         if running.operation().has(Setting::Recover) {
-            let mut call = call.recover(async || Ok(body::recover(running).await?.map(Outcome::from)));
+            let mut call = call.recover(async || Ok(body::recover(running).await?.map(Outcome::from))).at_once();
             if let Some(delay) = running.operation().recover_after() {
                 call = call.after(delay);
             }

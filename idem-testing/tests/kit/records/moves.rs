@@ -103,7 +103,8 @@ async fn another_policy_passes() {
         old().with(|builder| builder.policy(Policy::new().retention(Duration::from_hours(1)))),
         old().with(|builder| builder.policy(Policy::new().at_most_once())),
         old().with(|builder| builder.policy(Policy::new().compress_above(0))),
-        program!([name = "pay", key = order, recover = async { Ok(None) }] (order: u32 = 1, cents: u32 = 50)),
+        program!([name = "pay", key = order, recover = async { Ok(None) }, recover_after = "at once"]
+            (order: u32 = 1, cents: u32 = 50)),
     ] {
         assert_both_replay(old(), changed).await;
     }

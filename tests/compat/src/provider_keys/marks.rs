@@ -41,7 +41,7 @@ async fn charge(attempt: Attempt, events: &Events, step: &str) -> Result<String,
 async fn pay(engine: &Engine, events: &Events, step: &str) {
     let call = engine.operation("payments.charge").scope(TENANT).key(ORDER).at_most_once();
     let errors = Errors::new().reject(|error| matches!(error, Failure::Declined(_)));
-    let call = call.errors(errors).recover(async || Ok(None));
+    let call = call.errors(errors).recover(async || Ok(None)).at_once();
     let result = Box::pin(call.run(async |attempt| charge(attempt, events, step).await)).await;
     events.borrow_mut().push(format!("{result:?}"));
 }

@@ -74,7 +74,10 @@ trait Flush {
 
 #[async_trait]
 impl Flush for Disk {
-    #[idempotent(name = "flush", key = id, lease = "100ms", map_err = Self::convert, unknown = |_| false, recover = async { Ok(Some(bytes)) })]
+    #[idempotent(
+        name = "flush", key = id, lease = "100ms", map_err = Self::convert, unknown = |_| false,
+        recover = async { Ok(Some(bytes)) }, recover_after = "at once",
+    )]
     async fn flush(&self, id: u8, bytes: u32) -> io::Result<u32> {
         pending().await
     }
@@ -96,7 +99,7 @@ async fn a_call_converts_errors_without_the_attribute() {
     let judged = || call().errors(Errors::new().unknown(is_timeout)).map_err(io::Error::other);
     assert!(is_timeout(&judged().run(async |_| Err::<u8, _>(io::ErrorKind::TimedOut.into())).await.unwrap_err()));
     assert_eq!(kind(judged().run(async |_| Ok(1_u8)).await), Some(ErrorKind::UnknownOutcome));
-    let recovering = call().recover(async || Ok(Some(2_u8))).map_err(io::Error::other);
+    let recovering = call().recover(async || Ok(Some(2_u8))).at_once().map_err(io::Error::other);
     assert_eq!(recovering.run(async |_| Ok(3)).await.unwrap(), 2);
     assert_eq!(call().map_err(io::Error::other).run(async |_| Ok(4_u8)).await.unwrap(), 2);
 }

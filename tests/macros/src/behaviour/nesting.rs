@@ -114,7 +114,7 @@ async fn a_call_that_must_not_repeat_fails_inside_a_longer_retention() {
         job(1, bill(1, Policy::inherit())).await,
         job(1, refuses.run(body)).await,
         job(1, call("unknown").errors(Errors::new().unknown(|_| true)).run(body)).await,
-        job(1, call("recovers").recover(async || Ok(None)).run(body)).await,
+        job(1, call("recovers").recover(async || Ok(None)).at_once().run(body)).await,
         job(1, shared(1, bill(1, Policy::inherit()))).await,
     ];
     for result in results {

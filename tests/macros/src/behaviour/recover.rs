@@ -29,7 +29,7 @@ const SHORT: Policy = Policy::new().lease(Duration::from_millis(100)).valid();
 // The `recover` lookup borrows the arguments, which the body then moves.
 #[idempotent(
     name = "charge", key = order, skip(gateway, hang), policy = SHORT,
-    unknown = |_| false, recover = gateway.find(&order),
+    unknown = |_| false, recover = gateway.find(&order), recover_after = "at once",
 )]
 async fn charge(gateway: &Gateway, order: String, hang: bool) -> Result<u32, Error> {
     let charge = gateway.charge(hang).await;
@@ -42,7 +42,7 @@ async fn charge(gateway: &Gateway, order: String, hang: bool) -> Result<u32, Err
     name = "asks_twice", key = order, skip(gateway, hang), policy = SHORT, unknown = |_| false, recover = async {
     gateway.find(&order).await?;
     gateway.find("charged").await
-}
+}, recover_after = "at once"
 )]
 async fn asks_twice(gateway: &Gateway, order: String, hang: bool) -> Result<u32, Error> {
     Ok(gateway.charge(hang).await)

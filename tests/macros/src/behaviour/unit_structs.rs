@@ -24,7 +24,10 @@ enum Step {
     First(u8, u8),
 }
 
-#[idempotent(name = "pay", key = (order, step), at_most_once, reject = |_| false, recover = async { Ok(None) }, detach)]
+#[idempotent(
+    name = "pay", key = (order, step), at_most_once, reject = |_| false,
+    recover = async { Ok(None) }, recover_after = "at once", detach,
+)]
 async fn pay(order: &Order, step: Step) -> Result<u8, Error> {
     Ok(order.cents)
 }

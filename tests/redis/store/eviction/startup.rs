@@ -83,7 +83,7 @@ async fn a_service_can_move_off_an_evicting_server() {
     assert_eq!(pay(&overlap, "finished").await, Ok(true));
     payment(&overlap, "unknown").run(async |_| Err::<(), Option<Error>>(None)).await.unwrap_err();
     assert_eq!(pay(&switch, "finished").await, Ok(false));
-    let recovering = payment(&switch, "unknown").recover(async || Ok::<_, Error>(None));
+    let recovering = payment(&switch, "unknown").recover(async || Ok::<_, Error>(None)).at_once();
     assert_eq!(recovering.run(async |attempt| Ok(attempt.number())).await, Ok(2));
     assert_eq!(pay(&switch, "new").await, Ok(true));
     assert_eq!([has_record(&old, "unknown"), has_record(&old, "new"), has_record(&new, "new")], [true, false, true]);

@@ -33,7 +33,8 @@ async fn a_running_call_is_never_recovered_because_its_ttl_was_shortened() {
     let engine = patient(imitating(&server, DRAGONFLY));
     for (policy, expected) in [(Policy::new(), 0), (Policy::new().expire_unresolved(), 1)] {
         let charges = AtomicU32::new(0);
-        let recovering = || with_policy(&engine, policy, "k").recover(async || Ok::<Option<u32>, Error>(None));
+        let recovering =
+            || with_policy(&engine, policy, "k").recover(async || Ok::<Option<u32>, Error>(None)).at_once();
         let with_duplicate = async |_| {
             recovering().run(async |_| Ok(charges.fetch_add(1, SeqCst))).await.ok();
             Ok(charges.fetch_add(1, SeqCst))

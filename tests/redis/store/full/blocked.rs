@@ -95,7 +95,7 @@ async fn assert_recovers(engine: &Engine, servers: &[&RedisServer]) {
     for (order, found, result) in [("found", Some(2), 2), ("not found", None, 3)] {
         block(engine, order).await;
         limit_memory(servers, 1);
-        let call = engine.operation("pay").key(order).recover(async || Ok(found));
+        let call = engine.operation("pay").key(order).recover(async || Ok(found)).at_once();
         assert_eq!(call.run(async |_: Attempt| Ok::<_, Error>(3)).await, Ok(result));
         assert_eq!(pay(engine, order).await, Ok(result));
         limit_memory(servers, 0);
