@@ -38,8 +38,12 @@ impl Place {
         if !(is_word(receiver, "self") || is_word(receiver, "__self")) || operator(after).starts_with("::") {
             return None;
         }
-        let mut place = Self { members: Vec::new(), span: receiver.span() };
-        let mut rest = after;
+        Self { members: Vec::new(), span: receiver.span() }.extend(after)
+    }
+
+    /// Adds the fields at the start of `rest`, and returns what follows them.
+    fn extend(self, mut rest: &[TokenTree]) -> Option<(Self, &[TokenTree])> {
+        let mut place = self;
         while let [dot, member, after @ ..] = rest
             && is_punct(dot, '.')
             && method(rest).is_none()
@@ -76,18 +80,18 @@ pub(crate) fn find(tokens: TokenStream) -> Vec<(Place, Access)> {
     let mut found = Vec::new();
     let mut rest = trees.as_slice();
     while let [first, after @ ..] = rest {
+        let before = &trees[..trees.len() - rest.len()];
         rest = if let Some(after) = skip_unchecked(rest) {
             after
         } else if let Some((places, after)) = destructuring(rest) {
             found.extend(places.into_iter().map(|place| (place, Access::Value)));
             after
-        } else if let Some((place, after)) = Place::split(rest) {
+        } else if let Some((place, after)) = indirect_field(before, rest).or_else(|| Place::split(rest)) {
             found.extend(access(&place, after).map(|access| (place, access)));
             after
         } else {
-            let before = trees[..trees.len() - rest.len()].last();
             if let TokenTree::Group(group) = first
-                && !is_assigned_tuple(before, first, after)
+                && !is_assigned_tuple(before.last(), first, after)
             {
                 found.extend(find(group.stream()));
             }
@@ -95,6 +99,44 @@ pub(crate) fn find(tokens: TokenStream) -> Vec<(Place, Access)> {
         };
     }
     found
+}
+
+/// Splits `trees` after a field of `self` that is written as `(*self).tenant` or `self.clone().tenant`.
+fn indirect_field<'a>(before: &[TokenTree], trees: &'a [TokenTree]) -> Option<(Place, &'a [TokenTree])> {
+    let (receiver, after) = match trees {
+        [TokenTree::Group(group), after @ ..] if group.delimiter() == Delimiter::Parenthesis && !is_callee(before) => {
+            let inner: Vec<_> = group.stream().into_iter().collect();
+            let (place, rest) = Place::split(without_references(&inner))?;
+            (rest.is_empty().then_some(place)?, after)
+        }
+        _ => {
+            let (place, after) = Place::split(trees)?;
+            method(after).filter(|name| *name == "clone")?;
+            (place, &after[3..])
+        }
+    };
+    let is_self = receiver.members.is_empty();
+    receiver.extend(after).filter(|(field, _)| is_self && !field.members.is_empty())
+}
+
+/// Returns whether parentheses that follow `before` may hold the arguments of a call, as in `load(*self).tenant`.
+fn is_callee(before: &[TokenTree]) -> bool {
+    match before {
+        [.., TokenTree::Ident(word)] => {
+            !["if", "in", "match", "mut", "return", "while"].iter().any(|known| word == known)
+        }
+        [.., TokenTree::Group(group)] => group.delimiter() != Delimiter::Brace,
+        [name @ .., bang] if is_punct(bang, '!') => is_callee(name),
+        [.., equals, arrow] if is_punct(equals, '=') && is_punct(arrow, '>') => false,
+        [.., last] => is_punct(last, '>') || is_punct(last, '?'),
+        [] => false,
+    }
+}
+
+/// Skips any `&`, `&mut` and `*` at the start of `trees`.
+fn without_references(trees: &[TokenTree]) -> &[TokenTree] {
+    let prefix = trees.iter().take_while(|tree| is_punct(tree, '&') || is_punct(tree, '*') || is_word(tree, "mut"));
+    &trees[prefix.count()..]
 }
 
 /// Skips conditional code, quoted code or a nested definition at the start of `trees`.
@@ -143,12 +185,12 @@ fn skip<T: Parse>(trees: &[TokenTree]) -> Option<&[TokenTree]> {
 
 /// Splits `trees` after a statement such as `let Self { tenant, .. } = self;`, and lists the fields that it binds.
 fn destructuring(trees: &[TokenTree]) -> Option<(Vec<Place>, &[TokenTree])> {
-    let [word, name, fields @ TokenTree::Group(_), equals, value @ ..] = trees else { return None };
-    if !is_word(word, "let") || !is_punct(equals, '=') {
+    let (_, pattern) = trees.split_first().filter(|(word, _)| is_word(word, "let"))?;
+    let [name, fields @ TokenTree::Group(_), equals, value @ ..] = without_references(pattern) else { return None };
+    if !is_punct(equals, '=') {
         return None;
     }
-    let start = value.iter().position(|tree| !(is_punct(tree, '&') || is_punct(tree, '*') || is_word(tree, "mut")))?;
-    let (place, after) = Place::split(&value[start..])?;
+    let (place, after) = Place::split(without_references(value))?;
     let after = if method(after).is_some_and(|name| name == "clone") { &after[3..] } else { after };
     // Without an `else` or a block, the pattern is irrefutable, so it names a struct and not a variant.
     after.first().filter(|next| is_punct(next, ';'))?;

@@ -60,8 +60,10 @@ impl<const IS_DATA: bool> IsData<IS_DATA> {
 #[diagnostic::on_unimplemented(
     message = "the body reads this data from `self`, but a call with a different value would get the stored result",
     label = "this is not in the scope, the key or the fingerprint",
-    note = "if it is a tenant or changes what the call does, put it in the scope, as in `scope = self.tenant`; a function that is already deployed then needs a migration, or it loses its records",
-    note = "if it is only a setting, or follows from the key or the scope, skip it, as in `skip(self.url)` or `skip(self.config)`, which changes no record"
+    note = "if it says whose call this is, or is a mode whose calls must each run, such as a tenant or a dry run, put it in the scope, here and in each annotated caller, as in `scope = self.tenant`",
+    note = "if it is the request's own data, such as an amount, write `fingerprint = (self.cents, note)`, which must list the compared arguments too, and replaces their `skip`",
+    note = "if it is a setting, such as a URL or a region, or follows from the key, skip it, as in `skip(self.url)` or `skip(self.config)`",
+    note = "only `skip` keeps the records of a deployed function: after a change of the scope, retries run again, and with a new `fingerprint`, they fail with `Mismatch`; see `docs/migrations.md`, or `idem::manual::migrations`"
 )]
 pub trait NoData {}
 

@@ -10,7 +10,9 @@ pub(crate) struct NoStore;
 
 fn no_store() -> StoreError {
     StoreError::Config(
-        "this engine serves only calls in a transaction; add `tx = tx`, or give the engine a store".into(),
+        "this engine serves only calls in a transaction; if the function does nothing but write to the database, add \
+         `tx = tx`; otherwise, give the engine a store"
+            .into(),
     )
 }
 

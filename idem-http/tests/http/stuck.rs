@@ -113,6 +113,7 @@ async fn the_mismatch_of_a_step_tells_the_client_that_a_step_may_be_at_fault() {
     let retry = call(&app, post("/"), "").await;
     retry.assert_problem(422, "mismatch");
     assert!(retry.text().contains("a step in the service may be at fault"), "{retry:?}");
+    assert!(!retry.text().contains("address"), "the names of the arguments are for the log: {retry:?}");
 }
 
 #[tokio::test]

@@ -59,6 +59,31 @@ fn a_field_is_found_once_in_any_expression() {
 }
 
 #[test]
+fn a_field_is_found_behind_a_dereference_or_a_clone() {
+    for body in [
+        "(*self).a",
+        "(&mut **self).a.len()",
+        "if !(*self).a {}",
+        "f(&mut (*self).a)",
+        "match id { _ => (*self).a }",
+        "if id {} (*self).a",
+        "self.clone().a",
+        "self.a.clone().b",
+        "let &Self { a, .. } = self;",
+        "let &mut Self { a, .. } = self;",
+    ] {
+        assert_read(body, &["self.a"]);
+    }
+    // These fields belong to another value.
+    for body in ["f(*self).a", "f::<u8>(self).a", "m!(self).a", "f()(self).a", "f?(self).a", "(self, id).0"] {
+        assert_read(body, &[]);
+    }
+    assert_read("(*self).a = 1; self.clone().b(); self.as_ref().c", &[]);
+    assert_checked("key = id, scope = (*self).a", "(self.a, self.b)", &["self.b"]);
+    assert_checked("key = id, fingerprint = self.clone().normalized()", "self.a", &[]);
+}
+
+#[test]
 fn methods_paths_and_passing_self_read_no_field() {
     for body in ["self.a()", "self.a::<u8>().b", "self::a.b", "use a::{self, b};", "f(self)", "self.await", "b.a"] {
         assert_read(body, &[]);

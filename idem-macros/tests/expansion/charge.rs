@@ -7,7 +7,8 @@ async fn charge(
         static SITE: ::idem::__private::Site = ::idem::__private::Site::new(
                 ::core::concat!(::core::module_path!(), "::charge"),
             )
-            .unnamed(|| ());
+            .unnamed(|| ())
+            .compares(&["any non-key fields of `order_id`", "`amount_cents`"]);
         &SITE
     };
     let returns = ::idem::__private::returns::<Result<Receipt, ChargeError>>();

@@ -11,7 +11,10 @@
     reason = "they are of what is written here, and not of the expansion"
 )]
 
+mod callers;
+mod compared;
 mod control_flow;
+mod default_methods;
 mod detach;
 mod drop_order;
 mod error_types;

@@ -1,7 +1,8 @@
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use idem::{Engine, Error, Policy, idempotent};
+use idem::{Engine, Error, ErrorKind, Policy, idempotent};
 
 #[derive(Default)]
 struct Gateway {
@@ -72,4 +73,55 @@ async fn recover_can_borrow_arguments_that_the_body_moves() {
         assert_eq!(seen(), (4, 4));
     })
     .await;
+}
+
+/// A courier whose bookings take effect 20 seconds after the request, which has timed out by then.
+#[derive(Default)]
+struct Courier(Arc<AtomicU32>);
+
+impl Courier {
+    fn request(&self) -> anyhow::Result<u32> {
+        let bookings = Arc::clone(&self.0);
+        tokio::spawn(async move {
+            tokio::time::sleep(Duration::from_secs(20)).await;
+            bookings.fetch_add(1, Ordering::SeqCst);
+        });
+        anyhow::bail!("timed out")
+    }
+
+    async fn find(&self) -> anyhow::Result<Option<u32>> {
+        Ok(Some(self.0.load(Ordering::SeqCst)).filter(|bookings| *bookings > 0))
+    }
+
+    #[idempotent(name = "delayed", key = order, at_most_once, recover = self.find(), recover_after = "5m")]
+    async fn book(&self, order: u8) -> anyhow::Result<u32> {
+        self.request()
+    }
+
+    #[idempotent(name = "at_once", key = order, at_most_once, recover = self.find(), recover_after = "at once")]
+    async fn book_at_once(&self, order: u8) -> anyhow::Result<u32> {
+        self.request()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_advised_delay_lets_a_late_request_arrive_before_the_lookup() {
+    idem::test_engine!();
+    let courier = Courier::default();
+    courier.book(1).await.unwrap_err();
+    let error: Error = courier.book(1).await.unwrap_err().downcast().unwrap();
+    assert_eq!(error.kind(), ErrorKind::InFlight);
+    tokio::time::sleep(error.retry_after().unwrap()).await;
+    assert_eq!(courier.book(1).await.unwrap(), 1);
+    tokio::time::sleep(Duration::from_mins(1)).await;
+    assert_eq!(courier.0.load(Ordering::SeqCst), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn at_once_does_not_even_wait_for_the_lease() {
+    idem::test_engine!();
+    let courier = Courier::default();
+    courier.book_at_once(1).await.unwrap_err();
+    tokio::time::sleep(Duration::from_secs(21)).await;
+    assert_eq!(courier.book_at_once(1).await.unwrap(), 1);
 }
