@@ -36,9 +36,9 @@ fn an_async_trait_method_expands_entirely_inside_its_boxed_future() {
     );
     assert_in(
         &expansion,
-        "let call = call.key(&(&::idem::__private::KeyOnly(&self.shop), &id, &a)); let call = call.arg(&b); let call = \
-         call.arg(&name); let body = ",
+        "let call = call.key(&(&::idem::__private::KeyOnly(&self.shop), &id, &a)); let call = call .method(",
     );
+    assert_in(&expansion, "}); let call = call.arg(&b); let call = call.arg(&name); let body = ");
     assert_in(&expansion, "return ret; } let __self = self; let __arg4 = __arg4; #[allow(");
     assert_in(&expansion, "let mut b = b;");
     assert_in(&expansion, "let mut id = id;");

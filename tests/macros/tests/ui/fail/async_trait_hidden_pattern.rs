@@ -6,7 +6,7 @@ struct Money {
 }
 
 #[async_trait::async_trait]
-trait Pay {
+trait Pay: Sized {
     #[tracing::instrument(skip_all)]
     #[idempotent(name = "pay", key = order)]
     async fn pay(&self, order: u64, Money { cents }: Money) -> Result<u64, Error> {

@@ -6,7 +6,7 @@ struct Charge {
 }
 
 #[async_trait::async_trait]
-trait Pay {
+trait Pay: Sized {
     #[idempotent(name = "pay", key = id)]
     async fn pay(&self, id: u8, Charge { cents, fee }: &Charge) -> Result<u64, Error> {
         Ok(cents + fee)
