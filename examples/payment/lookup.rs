@@ -9,7 +9,7 @@ use super::service::{Charged, PayError, Payments};
 use super::stubs::Status;
 
 impl Payments {
-    /// Returns the order's charge, or `None` if it is safe to charge.
+    /// Returns the order's charge, or `None` if the provider lists none.
     pub(super) async fn find_charge(
         &self,
         order: &str,

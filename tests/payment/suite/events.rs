@@ -58,7 +58,8 @@ impl Code {
 
     /// Leaves `a` blocked, `b` with a stored receipt but no credit, and `c` paid. All three are charged.
     async fn charge_three(self, shop: &Shop) {
-        self.pay(shop, "a", "lost").await;
+        self.pay(shop, "a", "late").await;
+        shop.mock.process_late_requests();
         shop.without_credits(self.pay(shop, "b", "visa")).await;
         self.pay(shop, "c", "visa").await;
     }
@@ -123,11 +124,12 @@ async fn a_killed_worker(start: impl AsyncFn() -> Option<Shop>) {
 }
 
 /// The provider's failures and its timeout, which `blocked` waits for, are the same error.
-async fn a_provider_that_fails_before_or_after_the_charge(start: impl AsyncFn() -> Option<Shop>) {
+async fn a_provider_that_fails_and_charges_later_or_never(start: impl AsyncFn() -> Option<Shop>) {
     let Some(shop) = start().await else { return };
-    for (order, card) in [("a", "lost"), ("b", "lost"), ("c", "dropped"), ("d", "dropped")] {
+    for (order, card) in [("a", "late"), ("b", "late"), ("c", "dropped"), ("d", "dropped")] {
         shop.pay(order, card).await.unwrap_err();
     }
+    shop.mock.process_late_requests();
     assert_eq!(shop.blocked().await, ["a", "b", "c", "d"].map(reference));
     shop.advance("6 minutes").await;
     shop.pay("c", "visa").await.unwrap();
@@ -171,7 +173,8 @@ async fn expired_records(start: impl AsyncFn() -> Option<Shop>) {
         for order in ["a", "b"] {
             shop.without_credits(code.pay(&shop, order, "visa")).await;
         }
-        code.pay(&shop, "c", "lost").await;
+        code.pay(&shop, "c", "late").await;
+        shop.mock.process_late_requests();
         shop.advance("40 days").await;
         assert_eq!(code.settle(&shop).await, [a, b, paid(), untouched()], "{code:?}");
     }
@@ -194,10 +197,11 @@ macro_rules! on_both_stores {
         }
     };
 }
+pub(crate) use on_both_stores;
 
 on_both_stores!(
     a_killed_worker,
-    a_provider_that_fails_before_or_after_the_charge,
+    a_provider_that_fails_and_charges_later_or_never,
     a_power_loss,
     an_empty_store,
     expired_records

@@ -1,8 +1,10 @@
 //! Runs `examples/payment` on Postgres and Redis, with a mock provider and mail server.
 #![allow(clippy::unwrap_used, reason = "`allow-unwrap-in-tests` does not cover the functions that tests share")]
 
+mod alerts;
 mod blocked;
 mod clients;
+mod early_lookup;
 mod events;
 mod holds;
 mod job;

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | `expired` | No | A decline |
 //! | `dropped` | No | A failure |
-//! | `late` | If the test adds the charge | A failure |
+//! | `late` | Once the test has the request processed | A failure |
 //! | `lost` | Yes | A failure |
 //! | `stalls` | No | None |
 //! | `hangs` | Yes | None |
@@ -97,8 +97,13 @@ impl Mock {
         self.charges.lock().unwrap().push((reference.to_owned(), cents, status));
     }
 
-    pub(crate) fn take_late_requests(&self) -> Vec<(String, i64)> {
-        std::mem::take(&mut self.late_requests.lock().unwrap())
+    /// Charges each request with the card `late`, and returns their number.
+    pub(crate) fn process_late_requests(&self) -> usize {
+        let requests = std::mem::take(&mut *self.late_requests.lock().unwrap());
+        for (reference, cents) in &requests {
+            self.add(reference, *cents, Status::Succeeded);
+        }
+        requests.len()
     }
 
     /// Changes the status of the latest charge for `reference`.

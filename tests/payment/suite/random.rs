@@ -9,7 +9,7 @@ use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use sqlx::error::DatabaseError;
 
-use crate::clients::Status;
+use crate::early_lookup::POINTS;
 use crate::process::{Call, Code};
 use crate::shop::{DEPLOYMENT, Shop, eventually};
 use crate::store::Mark;
@@ -59,7 +59,7 @@ impl Run {
         } else {
             Call::Pay { tenant: order.tenant, order: order.id.clone(), card }
         };
-        let (position, crashes) = (self.rng.random_range(0..10), self.rng.random_bool(0.5));
+        let (position, crashes) = (self.rng.random_range(0..POINTS), self.rng.random_bool(0.5));
         let paused = self.shop.pause(self.code, call, position).await;
         let mark = self.shop.mark().await;
         if let Some(paused) = paused {
@@ -85,8 +85,7 @@ impl Run {
         if round % 3 == 0 {
             self.job_after("1 minute").await;
         }
-        for (reference, cents) in self.shop.mock.take_late_requests() {
-            self.shop.mock.add(&reference, cents, Status::Succeeded);
+        for _ in 0..self.shop.mock.process_late_requests() {
             self.count("late charge");
         }
         if round % 3 == 1 && !marks.is_empty() {
@@ -119,8 +118,8 @@ impl Run {
     }
 }
 
-/// Returns the references of the orders that do not balance against the provider's charges.
-async fn unbalanced(shop: Shop, code: Code, seed: u64) -> Vec<String> {
+/// Returns the reference and the number of charges of each order that does not balance against the provider's charges.
+async fn unbalanced(shop: Shop, code: Code, seed: u64) -> Vec<(String, usize)> {
     let mut run = Run { shop, code, rng: StdRng::seed_from_u64(seed), faults: BTreeMap::new() };
     let mut orders = Vec::new();
     for round in 0..ROUNDS {
@@ -144,19 +143,20 @@ async fn unbalanced(shop: Shop, code: Code, seed: u64) -> Vec<String> {
         assert!(run.faults.contains_key(fault), "seed {seed}: {:?}", run.faults);
     }
 
-    let mut references = Vec::new();
+    let mut wrong = Vec::new();
     for order in orders {
         if !run.is_balanced(&order).await {
-            references.push(order.reference);
+            let charges = run.shop.mock.charges(&order.reference).len();
+            wrong.push((order.reference, charges));
         }
     }
-    references
+    wrong
 }
 
 async fn the_books_balance(start: impl AsyncFn() -> Option<Shop>, seeds: impl Iterator<Item = u64>) {
     for seed in seeds {
         let Some(shop) = start().await else { return };
-        assert_eq!(Box::pin(unbalanced(shop, plain::call, seed)).await, [""; 0], "seed {seed}");
+        assert_eq!(Box::pin(unbalanced(shop, plain::call, seed)).await, [], "seed {seed}");
     }
 }
 
@@ -180,5 +180,6 @@ async fn the_books_balance_with_more_seeds() {
 #[tokio::test]
 async fn without_the_lookup_in_the_body_they_do_not() {
     let Some(shop) = Shop::on_redis().await else { return };
-    assert_ne!(Box::pin(unbalanced(shop, only_recover::call, 1)).await, [""; 0]);
+    let wrong = Box::pin(unbalanced(shop, only_recover::call, 1)).await;
+    assert!(wrong.iter().any(|(_, charges)| *charges > 1), "no order was charged twice: {wrong:?}");
 }

@@ -182,8 +182,9 @@ async fn an_invalid_address_is_logged_and_the_payment_finishes() {
 async fn the_buyer_is_warned_against_a_new_order_if_the_card_was_charged() {
     let Some(shop) = Shop::start().await else { return };
     shop.mock.is_mail_down.store(true, SeqCst);
-    for (order, card) in [("a", "expired"), ("a", "offline"), ("b", "lost"), ("b", "expired"), ("c", "visa")] {
+    for (order, card) in [("a", "expired"), ("a", "offline"), ("b", "late"), ("b", "expired"), ("c", "visa")] {
         let advice = shop.pay(order, card).await.unwrap_err().advice();
+        shop.mock.process_late_requests();
         assert_eq!(
             advice.contains("don't place a new one"),
             !shop.mock.charges(&reference(order)).is_empty(),

@@ -13,7 +13,7 @@ async fn tenants_that_share_an_order_id_are_charged_and_finished_separately() {
     }
     let pay = async |tenant, card| shop.on_engine(shop.payments().for_tenant(tenant).pay("a", Some(card))).await;
     assert_eq!(pay(2, "visa").await.unwrap(), "shop/2/a:4200");
-    for (tenant, card) in [(3, "lost"), (4, "dropped"), (5, "expired")] {
+    for (tenant, card) in [(3, "late"), (4, "dropped"), (5, "expired")] {
         pay(tenant, card).await.unwrap_err();
     }
 
@@ -21,6 +21,7 @@ async fn tenants_that_share_an_order_id_are_charged_and_finished_separately() {
     shop.job_after("1 minute").await;
     assert_eq!((shop.pending().await.len(), shop.logged("a", "tenant=3")), (3, 1));
     assert_eq!(shop.blocked().await, ["shop/3/a", "shop/4/a"]);
+    shop.mock.process_late_requests();
     shop.job_after("1 hour").await;
 
     for table in ["orders WHERE receipt IS NOT NULL", "orders WHERE finished", "credits"] {
@@ -45,7 +46,8 @@ async fn deployments_that_share_an_order_id_are_charged_separately() {
 async fn the_webhook_takes_its_tenant_from_the_reference() {
     let Some(shop) = Shop::start().await else { return };
     shop.place_order(2, "2027/a").await;
-    shop.on_engine(shop.payments().for_tenant(2).pay("2027/a", Some("lost"))).await.unwrap_err();
+    shop.on_engine(shop.payments().for_tenant(2).pay("2027/a", Some("late"))).await.unwrap_err();
+    shop.mock.process_late_requests();
     shop.advance("6 minutes").await;
     shop.on_engine(shop.payments().webhook("shop/2/2027/a")).await.unwrap();
     assert_eq!(shop.mock.mails(), ["shop/2/2027/a:4200"]);
