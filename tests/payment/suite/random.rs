@@ -53,7 +53,7 @@ impl Run {
         if self.rng.random_bool(0.4) {
             self.change_total(order).await;
         }
-        let card = *["visa", "visa", "lost", "late", "dropped", "expired"].choose(&mut self.rng).unwrap();
+        let card = *["visa", "visa", "lost", "late", "late", "dropped", "expired"].choose(&mut self.rng).unwrap();
         let call = if self.rng.random_bool(0.3) && self.shop.mock.find(&order.reference).is_some() {
             Call::Webhook { reference: order.reference.clone() }
         } else {
@@ -94,6 +94,13 @@ impl Run {
             self.count("power loss");
         } else if round % 3 == 2 {
             self.shop.lose_records_since(Mark::default()).await;
+            // These buyers return before the job has credited their earlier charges.
+            for Order { tenant, id, .. } in orders {
+                if self.rng.random_bool(0.5) {
+                    let retry = Call::Pay { tenant: *tenant, order: id.clone(), card: "visa" };
+                    self.shop.call(self.code, retry).await.unwrap();
+                }
+            }
         }
         let minutes = self.rng.random_range(1..12);
         self.job_after(&format!("{minutes} minutes")).await;
