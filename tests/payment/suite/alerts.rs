@@ -1,4 +1,4 @@
-//! Evaluates the shipped alerts on the metrics of an order that was finished before its key was settled.
+//! Evaluates the shipped alerts on the metrics of orders that were finished before their keys were settled.
 //!
 //! The shop has no other traffic, which would dilute the ratios of conflicts and retries.
 
@@ -20,6 +20,8 @@ use crate::shop::{Shop, eventually, paid};
 
 const MINUTES: u32 = 25;
 const FAULT_MINUTE: u32 = 3;
+/// The orders that meet the fault. One alone would stay below the alerts' minimum counts.
+const ORDERS: [&str; 3] = ["a", "b", "c"];
 
 /// The values of each series, one for each minute.
 type Series = BTreeMap<String, Vec<f64>>;
@@ -29,13 +31,15 @@ async fn run(shop: &Shop, has_job: bool, fault: impl AsyncFn()) -> Series {
     let recorder = PrometheusBuilder::new().build_recorder();
     let _guard = metrics::set_default_local_recorder(&recorder);
     let mut series = Series::new();
-    shop.pay("b", "visa").await.unwrap();
+    shop.pay("d", "visa").await.unwrap();
     for minute in 1..=MINUTES {
         shop.advance("30 seconds").await;
         if minute == FAULT_MINUTE {
             fault().await;
-            shop.webhook("a").await.unwrap();
-            assert_eq!(shop.books("a").await, paid());
+            for order in ORDERS {
+                shop.webhook(order).await.unwrap();
+                assert_eq!(shop.books(order).await, paid());
+            }
         }
         shop.advance("30 seconds").await;
         if has_job {
@@ -100,17 +104,25 @@ fn assert_fired(shop: &Shop, series: &Series, alerts: &[(&str, &str)]) {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
 }
 
+async fn lose_replies(shop: &Shop) {
+    for order in ORDERS {
+        shop.pay(order, "lost").await.unwrap();
+    }
+}
+
 async fn a_500_after_the_charge_raises_no_alert(start: impl AsyncFn() -> Option<Shop>) {
     let Some(shop) = start().await else { return };
-    let series = run(&shop, true, async || drop(shop.pay("a", "lost").await.unwrap())).await;
+    let series = run(&shop, true, async || lose_replies(&shop).await).await;
     assert_fired(&shop, &series, &[]);
 }
 
 async fn a_crash_after_the_charge_raises_only_the_warning_about_that_crash(start: impl AsyncFn() -> Option<Shop>) {
     let Some(shop) = start().await else { return };
     let crash = async || {
-        let call = Call::Pay { tenant: 1, order: "a".to_owned(), card: "visa" };
-        shop.pause(plain::call, call, AFTER_THE_CHARGE).await.unwrap().kill().await;
+        for order in ORDERS {
+            let call = Call::Pay { tenant: 1, order: order.to_owned(), card: "visa" };
+            shop.pause(plain::call, call, AFTER_THE_CHARGE).await.unwrap().kill().await;
+        }
         shop.advance("1 minute").await;
     };
     let series = run(&shop, true, crash).await;
@@ -125,6 +137,6 @@ on_both_stores!(
 #[tokio::test]
 async fn without_the_job_the_key_of_a_finished_order_raises_an_alert() {
     let Some(shop) = Shop::start().await else { return };
-    let series = run(&shop, false, async || drop(shop.pay("a", "lost").await.unwrap())).await;
+    let series = run(&shop, false, async || lose_replies(&shop).await).await;
     assert_fired(&shop, &series, &[("IdemUnresolved", "payments.charge")]);
 }

@@ -5,16 +5,17 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use idem::ErrorKind;
 use idem::admin::{Expected, InspectReply};
+use tokio::time::timeout;
 
 use crate::clients::Status;
 use crate::events::on_both_stores;
 use crate::plain;
 use crate::plain::service::PayError;
 use crate::process::Call;
-use crate::shop::{CENTS, Shop, charge_of, kind, only_charged, paid, reference, untouched};
+use crate::shop::{CENTS, LIMIT, Shop, charge_of, kind, only_charged, paid, reference, untouched};
 
-/// The await points of a payment whose reply is lost: two queries, three requests, the credit, the mail and a query.
-pub(crate) const POINTS: usize = 2 + 3 * 2 + 1 + 2 + 1;
+/// The await points of a payment whose reply is lost: two queries, three requests, the credit, the mail and two more.
+pub(crate) const POINTS: usize = 2 + 3 * 2 + 1 + 2 + 2;
 /// The point that follows the request for the charge.
 pub(crate) const AFTER_THE_CHARGE: usize = 5;
 
@@ -50,7 +51,7 @@ async fn a_retry_the_webhook_and_the_job_each_find_a_late_charge(start: impl Asy
     shop.webhook("b").await.unwrap();
     assert_eq!([shop.books("a").await, shop.books("b").await, shop.books("c").await], [paid(), paid(), only_charged()]);
     shop.job_after("1 minute").await;
-    assert_eq!(shop.books("c").await, paid());
+    assert_eq!((shop.books("c").await, shop.logged("c", "WARN")), (paid(), 0));
 
     settle(&shop).await;
     assert_eq!(shop.mock.mails(), ["shop/1/a:4200", "shop/1/b:4200", "shop/1/c:4200"]);
@@ -117,6 +118,16 @@ async fn a_failed_lookup_in_recover_delays_the_key_but_not_the_buyer() {
     assert_eq!(shop.pay("a", "visa").await.unwrap(), "shop/1/a:4200");
     assert_eq!((shop.books("a").await, shop.blocked().await), (paid(), vec![reference("a")]));
     settle(&shop).await;
+}
+
+/// The row is too old to be postponed, and the job would never end its round if that made the row due again.
+#[tokio::test]
+async fn an_old_row_of_a_finished_order_waits_for_its_next_turn() {
+    let Some(shop) = Shop::start().await else { return };
+    shop.pay("a", "lost").await.unwrap();
+    shop.run("UPDATE pending SET created_at = now() - interval '10 minutes', due_at = now()").await;
+    timeout(LIMIT, shop.job_after("0 seconds")).await.unwrap();
+    assert_eq!(shop.texts("SELECT order_id FROM pending WHERE due_at > now()").await, ["a"]);
 }
 
 #[tokio::test]

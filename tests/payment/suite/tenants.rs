@@ -34,6 +34,16 @@ async fn tenants_that_share_an_order_id_are_charged_and_finished_separately() {
 }
 
 #[tokio::test]
+async fn a_finished_order_does_not_postpone_the_row_of_another_tenant() {
+    let Some(shop) = Shop::start().await else { return };
+    shop.place_order(2, "a").await;
+    shop.without_credits(shop.pay("a", "visa")).await.unwrap_err();
+    shop.on_engine(shop.payments().for_tenant(2).pay("a", Some("lost"))).await.unwrap();
+    shop.job_after("1 minute").await;
+    assert_eq!(shop.books("a").await, paid());
+}
+
+#[tokio::test]
 async fn deployments_that_share_an_order_id_are_charged_separately() {
     let (Some(shop), Some(other)) = (Shop::start().await, Shop::start().await) else { return };
     shop.pay("a", "visa").await.unwrap();
