@@ -70,6 +70,15 @@ mod restarted_redis {
     }
 }
 
+mod emptied_redis {
+    scenarios! { redis: faults::retries_replay_the_results_that_a_server_missed_before_it_came_back_empty, }
+}
+
+#[cfg(feature = "all-stores")]
+mod emptied_postgres {
+    scenarios! { postgres: faults::retries_replay_the_results_that_a_server_missed_before_it_came_back_empty, }
+}
+
 mod redis_pool_with_a_short_timeout {
     scenarios! { redis_pool: runtimes::a_block_outlasts_the_connect_timeout_of_a_pool, }
 }

@@ -25,27 +25,33 @@ pub(crate) struct Backend {
     set_health: Box<dyn Fn(Health)>,
     /// `None` without a network.
     proxy: Option<Rc<Proxy>>,
+    /// Deletes all records. It owns the server, and is `None` without one.
+    empty: Option<Box<dyn Fn()>>,
 }
 
 impl Backend {
     fn new<S: Store>(open: impl Fn() -> S + 'static, set_health: impl Fn(Health) + 'static) -> Self {
-        Self { open: Box::new(move || Engine::builder(open())), set_health: Box::new(set_health), proxy: None }
+        Self {
+            open: Box::new(move || Engine::builder(open())),
+            set_health: Box::new(set_health),
+            proxy: None,
+            empty: None,
+        }
     }
 
-    /// Puts a proxy in front of `server`, and passes the proxy's port to `open`.
-    fn proxied<S: Store>(port: u16, server: impl Sized + 'static, open: impl Fn(u16) -> S + 'static) -> Self {
+    /// Puts a proxy in front of the server on `port`, and passes the proxy's port to `open`.
+    fn proxied<S: Store>(port: u16, empty: impl Fn() + 'static, open: impl Fn(u16) -> S + 'static) -> Self {
         let proxy = Rc::new(Proxy::start(port).expect("a proxy"));
         let port = proxy.port();
         let shared = Rc::clone(&proxy);
         let set_health = move |health| {
-            let _keep_running = &server;
             proxy.hold(Direction::ToServer, health == Health::Stalled);
             proxy.refuse(health == Health::Down);
             if health == Health::Down {
                 proxy.cut();
             }
         };
-        Self { proxy: Some(shared), ..Self::new(move || open(port), set_health) }
+        Self { proxy: Some(shared), empty: Some(Box::new(empty)), ..Self::new(move || open(port), set_health) }
     }
 
     /// Opens another store on the same records, as a new process would.
@@ -55,6 +61,10 @@ impl Backend {
 
     pub(crate) fn set(&self, health: Health) {
         (self.set_health)(health);
+    }
+
+    pub(crate) fn lose_records(&self) {
+        self.empty.as_ref().expect("a server")();
     }
 
     /// Delays the replies of a server.
@@ -126,7 +136,9 @@ pub(crate) fn sqlite() -> Backend {
 
 fn on_redis<S: Store>(open: fn(&str) -> S) -> Backend {
     let server = RedisServer::start().expect("redis-server");
-    Backend::proxied(server.port(), server, move |port| open(&format!("redis://127.0.0.1:{port}")))
+    let port = server.port();
+    let empty = move || server.accepts(&["FLUSHALL"]).expect("FLUSHALL");
+    Backend::proxied(port, empty, move |port| open(&format!("redis://127.0.0.1:{port}")))
 }
 
 #[cfg(feature = "all-stores")]
@@ -135,7 +147,9 @@ fn on_postgres<S: Store>(open: fn(&sqlx::PgPool) -> S) -> Option<Backend> {
     server.psql(idem::postgres::SCHEMA).expect("a valid schema");
     let options: sqlx::postgres::PgConnectOptions = server.url().parse().expect("a URL");
     let open = move |port| open(&sqlx::PgPool::connect_lazy_with(options.clone().port(port)));
-    Some(Backend::proxied(server.port(), server, open))
+    let port = server.port();
+    let empty = move || drop(server.psql("DELETE FROM idem_records").expect("the table"));
+    Some(Backend::proxied(port, empty, open))
 }
 
 /// A `MemoryStore` that several engines can use, and that can fail.
