@@ -13,8 +13,8 @@ use crate::engine::owned::OwnedClaim;
 use crate::engine::request::{Admitted, Request};
 use crate::error::Failure;
 use crate::identity::Identity;
-use crate::protocol::{Claim, Complete, CompleteReply, GivenUp, Release, ReleaseReply, RenewReply, Written};
-use crate::record::{Ending, Kept};
+use crate::protocol::{Claim, Complete, CompleteReply, GivenUp, Grant, Release, ReleaseReply, RenewReply, Written};
+use crate::record::{Ending, Kept, Record};
 use crate::store::StoreError;
 use crate::store::client::{Client, transfer_time};
 use crate::timing;
@@ -173,6 +173,9 @@ impl Request for Write {
 
     async fn send(&self, via: Admitted<'_>, limit: Duration) -> Result<Reply, StoreError> {
         match self {
+            Self::Withdraw { request, .. } if request.given_up == GivenUp::Unknown => {
+                Box::pin(withdraw_listed_step(&via, request, limit)).await
+            }
             Self::Withdraw { request, .. } => release(&via, request, limit).await,
             Self::Release { claim, given_up } => Box::pin(release_or_restore(via, claim, *given_up, limit)).await,
             Self::Complete { claim, ending, kept, is_retry } => {
@@ -202,6 +205,18 @@ async fn release(via: &Admitted<'_>, request: &Release, limit: Duration) -> Resu
         ReleaseReply::Released | ReleaseReply::Unknown => Reply::Accepted,
         ReleaseReply::Unchanged | ReleaseReply::Corrupt(_) => Reply::Refused,
     })
+}
+
+/// Withdraws the claim of a step that has finished before, whose reply may never have arrived. `request` blocks the key,
+/// which is right only if the claim found no record. Otherwise, an operator may have freed the step.
+async fn withdraw_listed_step(via: &Admitted<'_>, request: &Release, limit: Duration) -> Result<Reply, StoreError> {
+    let reading = via.reply("inspect", Instant::now(), limit, via.store().read(&request.identity)).await?;
+    let found_record = reading.record.is_some_and(|Record { fence, attempt, state, .. }| {
+        let owner = state.owner().filter(|owner| owner.token == request.token);
+        owner.is_some_and(|owner| !Grant { fence, attempt, origin: owner.origin }.is_first())
+    });
+    let ordinary = Release { fence: None, given_up: GivenUp::Released, ..request.clone() };
+    release(via, if found_record { &ordinary } else { request }, limit).await
 }
 
 /// Releases `claim`. If the store has lost the record of an unknown outcome, a renewal restores it first.

@@ -96,3 +96,25 @@ async fn a_listed_step_never_runs_unprotected() {
     assert_eq!(shop.attempt(during_outage).await, Err(Failed::Idem(ErrorKind::Store(StoreErrorKind::Unavailable))));
     assert_eq!(shop.charges.get(), 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn cancelling_the_claim_of_a_step_that_an_operator_has_freed_leaves_it_free() {
+    for change in ["rejected", "run_again", "forget"] {
+        let store = Watched::new();
+        let shop = Shop::on(store.engine(Policy::new()));
+        assert_eq!(shop.fail_for(30).await, BLOCKED);
+        let (charge, blocked) = shop.record("charge").await;
+        match change {
+            "rejected" => drop(shop.engine.resolve(&charge, blocked.fence).rejected().await.unwrap()),
+            "run_again" => drop(shop.engine.resolve(&charge, blocked.fence).run_again().await.unwrap()),
+            _ => drop(shop.engine.amend(&charge, Expected::of(&blocked)).forget().await.unwrap()),
+        }
+        let cancels = async {
+            inject(&store.0.claims, &[watched::Fault::LateReply(Duration::from_secs(5))]);
+            timeout(Duration::from_secs(1), shop.charge()).await.map(drop).or(Err(Failed::Warehouse))
+        };
+        assert_eq!(shop.attempt(cancels).await, Err(Failed::Warehouse));
+        sleep(HOUR).await;
+        assert_eq!((shop.succeed().await, shop.charges.get()), (Ok(()), 2), "{change}");
+    }
+}
