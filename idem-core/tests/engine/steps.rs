@@ -1,5 +1,7 @@
 //! A step that must not repeat does not run again because its record expired while its caller was being retried.
 
+mod batches;
+mod expiry;
 mod faults;
 
 use std::cell::Cell;

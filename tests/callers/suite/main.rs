@@ -11,6 +11,7 @@ mod load;
 mod polling;
 mod runtimes;
 mod shop;
+mod steps;
 mod stores;
 
 macro_rules! on_stores {
@@ -39,6 +40,8 @@ macro_rules! on_stores {
                 runtimes::sleeping_runtimes_take_turns,
                 faults::a_stall_shorter_than_the_store_timeout_repeats_no_call,
                 faults::calls_run_unprotected_throughout_a_long_outage,
+                steps::the_list_of_an_abandoned_caller_lasts_for_thirty_more_retentions,
+                steps::a_retry_after_a_crash_writes_its_list_in_batches,
             }
         }
     )*};

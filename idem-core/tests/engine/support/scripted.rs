@@ -24,6 +24,7 @@ pub(crate) enum Fault {
     Shed,
     /// It takes two round trips.
     TwoSteps,
+    Throttled,
     Denied,
     Config,
 }
@@ -96,6 +97,7 @@ impl RecordStore for Scripted {
                 sleep(SECOND / 1000).await;
             }
             Fault::Refused => return Err(StoreError::Unavailable("refused".into())),
+            Fault::Throttled => return Err(StoreError::throttled("throttled")),
             Fault::Denied => return Err(StoreError::Denied("denied".into())),
             Fault::Config => return Err(StoreError::Config("misconfigured".into())),
             Fault::LostReply => {
