@@ -101,3 +101,15 @@ async fn a_held_result_that_an_operator_has_forgotten_or_erased_does_not_come_ba
         assert_eq!(retry(pay()).await, expected, "{change}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_result_that_can_no_longer_be_restored_does_not_hold_its_key() {
+    let store = Flaky::default();
+    let engine = Engine::new(store.clone());
+    store.hold(call(&engine, Policy::new(), 1), Ok("first")).await;
+    store.set_down(true);
+    sleep(LEASE * 2).await;
+    store.overwrite(1, Write::Delete).await;
+    store.set_down(false);
+    assert_eq!(retry(call(&engine, Policy::new(), 1)).await, Ok("again".to_owned()));
+}

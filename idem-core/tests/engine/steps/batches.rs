@@ -166,3 +166,18 @@ async fn with_max_attempts_a_first_attempt_that_calls_no_step_does_not_look_for_
         assert_eq!((shop.attempt(async { result() }).await, store.requests()), (result(), 1));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_replay_that_ends_after_its_caller_has_failed_is_stored_at_once() {
+    let store = Scripted::default();
+    let shop = Shop::killed_after(&store, 21).await;
+    let mut late = Box::pin(shop.charge_item(20));
+    let body = async {
+        shop.charge_items(0..20).await?;
+        store.stall(SECOND / 10);
+        assert!(poll!(&mut late).is_pending());
+        Err(Failed::Warehouse)
+    };
+    assert_eq!(shop.attempt(body).await, Err(Failed::Warehouse));
+    assert_eq!((late.await, shop.listed_steps().await), (Ok(21), 21));
+}
