@@ -96,6 +96,20 @@ async fn replays_are_stored_before_a_step_runs() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn concurrent_steps_share_the_write_that_precedes_them() {
+    let store = Scripted::default();
+    let shop = Shop::killed_after(&store, 30).await;
+    let body = async {
+        shop.charge_items(0..30).await?;
+        store.script([Fault::Delayed(SECOND / 10); 2]);
+        assert!(join_all((30..60).map(|item| shop.charge_item(item))).await.iter().all(Result::is_ok));
+        assert_eq!(store.requests(), 2);
+        Ok(())
+    };
+    assert_eq!((shop.attempt(body).await, shop.charges.get()), (Ok(()), 60));
+}
+
+#[tokio::test(start_paused = true)]
 async fn concurrent_steps_share_one_read_of_the_list() {
     let store = Scripted::default();
     let shop = Shop::on(Engine::new(store.clone()));

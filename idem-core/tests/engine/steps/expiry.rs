@@ -109,6 +109,7 @@ async fn a_caller_that_may_block_its_key_keeps_its_list_for_thirty_days() {
         (ONCE, Errors::new()),
         (ONCE.expire_unresolved(), Errors::new()),
         (PLAIN, Errors::new().unknown(|_| true)),
+        (PLAIN.expire_unresolved(), Errors::new().unknown(|_| true)),
         // This attempt releases its key, but the next one could crash without writing the list.
         (PLAIN.on_crash(OnCrash::Refuse), Errors::new()),
     ];

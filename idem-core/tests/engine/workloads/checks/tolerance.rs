@@ -90,6 +90,13 @@ fn one_key_that_is_blocked_without_a_cause_fails_the_daily_run() {
 }
 
 #[test]
+fn a_key_that_is_blocked_with_a_cause_is_tolerated_under_recover() {
+    let (mut service, history) = simulate(&[Setting::AtMostOnce]);
+    service.operations[0].settings.push(Setting::Recover);
+    assert_tolerated(NOT_RECOVERED, &service, &history);
+}
+
+#[test]
 fn not_durable_is_tolerated_under_a_durability_level() {
     let (service, history) = with_one_error(ErrorKind::NotDurable, &[REPLICATED]);
     assert_tolerated(NOT_DURABLE, &service, &history);
@@ -136,8 +143,6 @@ fn the_daily_run_tolerates_false_outages_and_refusals_under_overload() {
         // A call ignores a store of a migration, whose replies take longer than a try.
         (72_025_921, FALSE_OUTAGE),
         (72_055_675, FALSE_OUTAGE),
-        // A grant arrives so late that the lookup leaves too little of the lease for the body.
-        (72_072_142, NOT_RECOVERED),
         // A waiting call withdraws each of its claims, because the lookups of a migration take too long.
         (72_075_769, CONFLICT),
     ];
