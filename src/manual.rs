@@ -42,6 +42,7 @@ page!(postgres, "postgres.md", features: ["postgres"]);
 page!(sqlite, "sqlite.md", features: ["sqlite-bundled"]);
 
 // Tasks
+page!(steps, "steps.md");
 page!(payments, "payments.md");
 page!(jobs, "jobs.md");
 page!(recipes, "recipes.md");
@@ -54,5 +55,6 @@ page!(migrations, "migrations.md");
 page!(cli, "cli.md");
 
 // Reference
+page!(features, "features.md");
 page!(guarantees, "guarantees.md");
 page!(performance, "performance.md", images: ["diagrams/first-calls.svg"]);

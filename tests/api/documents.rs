@@ -204,9 +204,9 @@ fn the_pages_of_the_recipes_quote_their_examples() {
         let paths = directories.iter().flat_map(|directory| files(&examples.join(directory), "rs"));
         let sources: Vec<_> = paths.map(|path| normalized(&read(path))).collect();
         let mut listings = listings(page);
-        // `never_retried::disconnects` and `recipes::queued_webhook::formats` have the originals of these listings.
-        listings
-            .retain(|code| !code.starts_with("async fn webhook(") && !code.starts_with("async fn receive_with_id("));
+        // `never_retried`, its `disconnects` and `recipes::queued_webhook::formats` have the originals of these.
+        let starts = ["use idem::{OnOutage,", "async fn webhook(", "async fn receive_with_id("];
+        listings.retain(|code| !starts.iter().any(|start| code.starts_with(start)));
         assert!(!listings.is_empty(), "{page} has no listing");
         // A listing can quote several functions, which blank lines separate.
         for quote in listings.iter().flat_map(|listing| listing.split("\n\n")) {

@@ -55,7 +55,9 @@ async fn remind_carelessly(reminder: u64) {
 
 #[test]
 fn the_manual_quotes_the_listing() {
-    let (_, rest) = include_str!("../../docs/errors.md").split_once("```rust,ignore\n").unwrap();
+    let page = include_str!("../../docs/recipes.md");
+    let (_, section) = page.split_once("## A caller that never retries\n").unwrap();
+    let (_, rest) = section.split_once("```rust,ignore\n").unwrap();
     let (listing, _) = rest.split_once("```").unwrap();
     assert!(include_str!("never_retried.rs").contains(listing), "{listing}");
 }
