@@ -85,6 +85,37 @@ async fn a_migration_tool_does_not_stand_in_for_the_promoted_replica() {
 }
 
 #[tokio::test]
+async fn a_replica_that_the_sentinels_do_not_list_yet_does_not_stand_in_for_the_promoted_one() {
+    let (primary, replica) = synced_pair().await;
+    let monitors = monitors(&primary, 1).await;
+    // The sentinels find it only after ten seconds.
+    let _added = replica_of(primary.port());
+    until_acknowledged(&primary, 2).await;
+    let engine = engine_on(monitors.store());
+    pay(&engine, "before").await;
+    command(&replica, "REPLICAOF NO ONE");
+    assert_did_not_start(run(&engine, BRIEF_PAYMENT, "k").await);
+}
+
+#[tokio::test]
+async fn a_replica_that_the_sentinels_have_marked_as_down_is_not_asked() {
+    let (primary, replica) = synced_pair().await;
+    let monitors = monitors(&primary, 1).await;
+    monitors.run("SENTINEL SET main down-after-milliseconds 1000");
+    // If it were asked, it would say that it has been promoted.
+    command(&replica, "REPLICAOF NO ONE");
+    acl(&replica, "-ping");
+    let is_down = |sentinel: &RedisServer| {
+        let mut sentinel = redis::Client::open(sentinel.url()).unwrap();
+        let replicas: Vec<Vec<String>> =
+            redis::cmd("SENTINEL").arg("REPLICAS").arg("main").query(&mut sentinel).unwrap();
+        replicas[0].iter().any(|flags| flags.contains("s_down"))
+    };
+    until(|| monitors.0.iter().all(is_down)).await;
+    pay(&engine_on(monitors.store()), "k").await;
+}
+
+#[tokio::test]
 async fn no_payment_starts_on_a_replaced_primary_while_the_only_listed_sentinel_is_frozen() {
     let (primary, replica) = synced_pair().await;
     let monitors = monitors(&primary, 1).await;
