@@ -132,7 +132,7 @@ async fn a_result_that_is_lost_before_its_confirmation_is_written_again() {
 
 #[tokio::test(start_paused = true)]
 async fn shutdown_waits_for_an_unconfirmed_result_while_its_lease_lasts() {
-    let engine = Confirming::new(&[TIMES_OUT; 1000]).engine(POLICY.result_durability(LEVEL));
+    let engine = Confirming::new(&vec![TIMES_OUT; 1000]).engine(POLICY.result_durability(LEVEL));
     assert!(!run(&engine).await.unwrap().is_durable());
     assert_eq!([engine.shutdown(LEASE / 2).await, engine.shutdown(LEASE / 2).await], [1, 0]);
 }

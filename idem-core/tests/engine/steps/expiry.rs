@@ -172,8 +172,8 @@ async fn a_step_in_the_new_store_of_a_move_makes_failures_in_the_old_one_renew_t
     let old = MemoryStore::new();
     assert_eq!(Shop::process(&old, DAY).fail().await, Err(Failed::Warehouse));
     let shop = Shop::on(Engine::builder(MemoryStore::new()).fallback(Fallback::new().store(old)).build().unwrap());
-    let ship = async |_| shop.call("ship", ONCE).run(async |_| Ok::<_, Failed>(())).await;
-    assert_eq!(Box::pin(shop.engine.operation("fulfil").key("another order").run(ship)).await, Ok(()));
+    let shipping = async |_| shop.call("ship", ONCE).run(async |_| Ok::<_, Failed>(())).await;
+    assert_eq!(Box::pin(shop.engine.operation("fulfil").key("another order").run(shipping)).await, Ok(()));
     for _ in 0..100 {
         sleep(DAY / 2).await;
         shop.fail_before_the_step().await;

@@ -19,12 +19,12 @@ fn imitating(server: &RedisServer, product: Rewrites) -> Engine {
 #[tokio::test]
 async fn a_backup_delays_no_payment_on_a_server_whose_replica_was_once_replaced() {
     let (primary, former) = synced_pair().await;
-    former.kill().unwrap();
-    until_connected(&primary, 0).await;
     let _replica = replica_of(primary.port());
-    until_acknowledged(&primary, 1).await;
+    until_acknowledged(&primary, 2).await;
     let engine = engine_at(&primary.url());
-    pay(&engine, "before").await;
+    pay(&engine, "with both").await;
+    former.kill().unwrap();
+    pay_with_retries(&engine, "with the new one").await;
 
     let backup = start_backup(&primary).await;
     let monitor = Monitor::start(&primary).unwrap();
