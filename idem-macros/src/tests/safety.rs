@@ -129,7 +129,7 @@ fn a_key_that_reads_only_self_needs_a_fingerprint() {
         quote!(format!("{self}")),
         quote!(*self),
     ] {
-        assert_rejected(quote!(name = "n", key = #key, skip(db)), &item, "write `skip(db, self)`");
+        assert_rejected(quote!(name = "n", key = #key, skip(db)), &item, "`skip(db, self)` keeps the records");
         for cure in [quote!(skip(db, self)), quote!(skip_all), quote!(fingerprint = self.cents)] {
             assert_accepted(quote!(name = "n", key = #key, #cure), &item);
         }

@@ -8,7 +8,9 @@ async fn charge(
                 ::core::concat!(::core::module_path!(), "::charge"),
             )
             .unnamed(|| ())
-            .compares(&["any non-key fields of `order_id`", "`amount_cents`"]);
+            .compares(
+                &["`amount_cents`", "the non-key fields of `order_id` if it has any"],
+            );
         &SITE
     };
     let returns = ::idem::__private::returns::<Result<Receipt, ChargeError>>();

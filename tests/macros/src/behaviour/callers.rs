@@ -123,8 +123,9 @@ fn assert_lacks(result: Result<u32, Error>, caller: &str, field: &str) {
     let message = error.to_string();
     assert_eq!(error.kind(), ErrorKind::Config, "{message}");
     assert!(message.contains(&format!("its caller `{caller}`")), "{message}");
-    let rest = message.split_once(&format!("add `{field}` to the caller's scope")).map(|(_, rest)| rest);
-    assert!(rest.is_some_and(|rest| rest.contains(&format!("`skip({field})`"))), "{message}");
+    assert!(message.contains(&format!("`{field}` tells the calls of this step apart")), "{message}");
+    let rest = message.split_once("to the caller's scope").and_then(|(_, rest)| rest.split_once("`fingerprint`"));
+    assert!(rest.is_some_and(|(_, rest)| rest.contains(&format!("`skip({field})`"))), "{message}");
 }
 
 #[tokio::test]
@@ -183,6 +184,51 @@ async fn neither_a_helper_in_the_key_nor_a_fingerprint_binds_the_caller() {
     idem::test_engine!();
     let importer = Importer::new();
     assert_eq!([importer.above_helper(1).await, importer.above_fingerprint(1).await], [Ok(0), Ok(0)]);
+}
+
+struct Order {
+    user: User,
+    cents: u32,
+}
+
+impl Order {
+    const fn new(id: u8, cents: u32) -> Self {
+        Self { user: User { id, name: "ada" }, cents }
+    }
+
+    #[idempotent(name = "order.charge", scope = self.user.id(), key = (order, self.cents))]
+    async fn charge(&self, order: u8) -> Result<u32, Error> {
+        Ok(self.cents)
+    }
+
+    #[idempotent(name = "order.pay", scope = self.user.id(), key = order, fingerprint = self.cents)]
+    async fn pay(&self, order: u8) -> Result<u32, Error> {
+        self.charge(order).await
+    }
+
+    #[idempotent(name = "order.pay_as", scope = user, key = order, fingerprint = self.cents, skip(self.user))]
+    async fn pay_as(&self, user: u8, order: u8) -> Result<u32, Error> {
+        self.charge(order).await
+    }
+
+    #[idempotent(name = "order.close", scope = self.user.id, key = self.user.name, skip_all)]
+    async fn close(&self) -> Result<u8, Error> {
+        Ok(self.user.id)
+    }
+}
+
+#[tokio::test]
+async fn the_callers_cures_let_each_user_pay_and_refuse_a_changed_amount() {
+    idem::test_engine!();
+    assert_eq!([Order::new(1, 5).pay(1).await, Order::new(2, 6).pay(1).await], [Ok(5), Ok(6)]);
+    assert_eq!(Order::new(1, 6).pay(1).await.unwrap_err().kind(), ErrorKind::Mismatch);
+    assert_eq!([Order::new(1, 5).pay_as(1, 2).await, Order::new(2, 6).pay_as(2, 2).await], [Ok(5), Ok(6)]);
+}
+
+#[tokio::test]
+async fn a_scope_with_skip_all_lets_each_user_run_a_method_whose_key_is_a_field() {
+    idem::test_engine!();
+    assert_eq!([Order::new(1, 5).close().await, Order::new(2, 5).close().await], [Ok(1), Ok(2)]);
 }
 
 /// Works for all tenants, and has a method with the name of a step.

@@ -22,7 +22,7 @@ struct Payout {
 }
 
 #[idempotent(name = "keyed", key = payout)]
-async fn keyed(payout: &Payout) -> Result<u8, Error> {
+async fn keyed(payout: &Payout, note: &str) -> Result<u8, Error> {
     Ok(0)
 }
 
@@ -33,7 +33,7 @@ impl Payout {
     }
 
     #[idempotent(name = "whole", key = self)]
-    async fn whole(&self) -> Result<u8, Error> {
+    async fn whole(&self, note: &str) -> Result<u8, Error> {
         Ok(0)
     }
 }
@@ -63,9 +63,9 @@ async fn a_mismatch_names_the_compared_arguments() {
 async fn a_mismatch_names_a_key_with_compared_fields_and_the_parts_of_a_fingerprint() {
     idem::test_engine!();
     let [first, second] = ["secret 1", "secret 2"].map(|account| Payout { id: 1, account });
-    assert_eq!([keyed(&first).await, first.whole().await, first.selected("a", 0).await], [Ok(0), Ok(0), Ok(0)]);
-    assert_eq!(names(keyed(&second).await).unwrap(), "any non-key fields of `payout`");
-    assert_eq!(names(second.whole().await).unwrap(), "any non-key fields of `self`");
+    assert_eq!([keyed(&first, "a").await, first.whole("a").await, first.selected("a", 0).await], [Ok(0), Ok(0), Ok(0)]);
+    assert_eq!(names(keyed(&second, "a").await).unwrap(), "`note`, the non-key fields of `payout` if it has any");
+    assert_eq!(names(second.whole("a").await).unwrap(), "`note`, the non-key fields of `self` if it has any");
     assert_eq!(names(second.selected("a", 0).await).unwrap(), "`self.account`, `note`");
 }
 
