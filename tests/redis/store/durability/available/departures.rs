@@ -160,6 +160,20 @@ async fn a_retry_after_the_five_seconds_finds_an_address_that_has_moved_meanwhil
 }
 
 #[tokio::test]
+async fn a_promotion_is_noticed_while_another_replica_is_still_synchronizing() {
+    let (primary, replica) = synced_pair().await;
+    set(&primary, "repl-diskless-sync", "yes");
+    set(&primary, "repl-diskless-sync-delay", "600");
+    let syncing = server();
+    syncing.accepts(&["REPLICAOF", "127.0.0.1", &primary.port().to_string()]).unwrap();
+    until_connected(&primary, 2).await;
+    let engine = engine_at(&primary.url());
+    pay(&engine, "before").await;
+    replica.accepts(&["REPLICAOF", "NO", "ONE"]).unwrap();
+    assert_did_not_start(run(&engine, PAYMENT, "k").await);
+}
+
+#[tokio::test]
 async fn a_step_follows_the_address_without_an_error() {
     let (primary, replica, endpoint, engine) = awaiting_behind_endpoint().await;
     let caller = job(&engine, POLICY, "caller").run(async |_| {
