@@ -62,8 +62,8 @@ impl<const IS_DATA: bool> IsData<IS_DATA> {
     label = "this is not in the scope, the key or the fingerprint",
     note = "if it says whose call this is, or is a mode whose calls must each run, such as a tenant or a dry run, put it in the scope, here and in each annotated caller, as in `scope = self.tenant`",
     note = "if it is the request's own data, such as an amount, put it in the fingerprint, here and in each annotated caller, as in `fingerprint = (self.cents, arg1, arg2)`; nothing else is then compared, so list the arguments too, and leave one out instead of skipping it",
-    note = "if it is a setting, such as a URL or a region, or follows from the key, skip it, as in `skip(self.url)` or `skip(self.config)`",
-    note = "fields that the body reads only through other methods are not checked, so treat them in the same way",
+    note = "if it is a setting, such as a URL or a region, or follows from the key, skip it, as in `skip(self.url)` or `skip(self.config)`; any `recover` must then find the work whatever its value is",
+    note = "fields that the body reads only through other methods, or whose type lacks `PartialEq`, are not checked, so treat them in the same way",
     note = "only `skip` keeps the records of a deployed function: after a change of the scope, retries run again, and with a new `fingerprint`, they fail with `Mismatch`; see `docs/migrations.md`, or `idem::manual::migrations`"
 )]
 pub trait NoData {}
