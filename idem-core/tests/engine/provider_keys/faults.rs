@@ -151,8 +151,8 @@ async fn a_retried_request_advances_the_key_exactly_once() {
 
 #[tokio::test(start_paused = true)]
 async fn the_confirmation_of_a_counter_outlasts_a_short_outage() {
-    // The first confirmation is that of the claim.
-    let store = Confirming::new(&[Wait::Succeeds, Wait::Fails, Wait::Fails, Wait::Fails]);
+    // The first two confirmations are those of the claim, at its level and on the replicas.
+    let store = Confirming::new(&[Wait::Succeeds, Wait::Succeeds, Wait::Fails, Wait::Fails, Wait::Fails]);
     let engine = store.engine(Policy::new().durability(LEVEL));
     assert_eq!(decline(&engine).await, Ok(key(0)));
     assert_eq!(decline(&engine).await, Ok(key(1)));
