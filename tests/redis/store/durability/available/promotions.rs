@@ -74,7 +74,9 @@ async fn no_process_starts_a_payment_on_a_primary_that_sentinel_has_replaced() {
 async fn a_migration_tool_does_not_stand_in_for_the_promoted_replica() {
     let (primary, replica) = synced_pair().await;
     // Like a tool, this follower announces no port, so Sentinel can neither promote nor reconfigure it.
-    let _tool = replica_of(relay(&primary, &[("listening-port", "something-else")]));
+    // From Redis 8, it would need a port to receive its snapshot on a second connection.
+    let as_a_tool = &[("listening-port", "something-else"), ("rdb-channel-repl", "something-unused")];
+    let _tool = replica_of(relay(&primary, as_a_tool));
     until_acknowledged(&primary, 2).await;
     let monitors = monitors(&primary, 2).await;
     let running = engine_on(monitors.store());
