@@ -231,6 +231,23 @@ impl RedisServer {
         self.info("replication").contains("master_link_status:up")
     }
 
+    /// Returns the hundredths of a second until a client's connection sends its next probe, if one has keepalive.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the kernel's table of sockets cannot be read.
+    #[cfg(target_os = "linux")]
+    #[must_use]
+    pub fn hundredths_until_probe(&self) -> Option<u64> {
+        const KEEPALIVE_TIMER: &str = "02:";
+        let port = format!(":{:04X}", self.port());
+        let sockets = fs::read_to_string("/proc/net/tcp").expect("the table of sockets");
+        let rows = sockets.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
+        let mut timers = rows.filter(|row| row[2].ends_with(&port)).map(|row| row[5]);
+        let timer = timers.find_map(|timer| timer.strip_prefix(KEEPALIVE_TIMER))?;
+        u64::from_str_radix(timer, 16).ok()
+    }
+
     /// Kills the server with `SIGKILL`. Data that is not on disk is lost.
     pub fn kill(&self) -> Result<(), Error> {
         // Dropping the process kills it and waits for it to exit.
