@@ -117,6 +117,8 @@ async fn a_failed_lookup_in_recover_delays_the_key_but_not_the_buyer() {
     shop.mock.is_lookup_down.store(false, SeqCst);
     assert_eq!(shop.pay("a", "visa").await.unwrap(), "shop/1/a:4200");
     assert_eq!((shop.books("a").await, shop.blocked().await), (paid(), vec![reference("a")]));
+    // The job has postponed the row by its age, which was a little over six minutes.
+    shop.advance("1 minute").await;
     settle(&shop).await;
 }
 
