@@ -6,7 +6,7 @@
 //! commands to expire leases, and to delete, roll back or corrupt records.
 
 mod action;
-#[path = "../postgres/crowded.rs"]
+#[path = "../../idem-postgres/tests/postgres/crowded.rs"]
 mod crowded;
 mod place;
 mod untimed;

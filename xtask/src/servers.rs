@@ -30,7 +30,7 @@ impl Server {
     }
 }
 
-/// The modules of `tests/redis/store` whose behavior depends on the server's version.
+/// The modules of idem-redis's test `store` whose behavior depends on the server's version.
 const MODULES: &[&str] = &[
     "completion::",
     "conformance::",

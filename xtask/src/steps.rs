@@ -248,7 +248,8 @@ fn alerts() -> Result<Outcome, Error> {
 fn native_tls() -> Result<Outcome, Error> {
     setup::clients()?;
     setup::openssl_headers()?;
-    let mut test = cargo(&["test", "--package", "idem-rs", "--features", "cache,conformance,tls-native-tls"]);
+    let features = "tls-native-tls,idem-rs/axum,idem-rs/compression,idem-rs/redis-streams,idem-rs/testing";
+    let mut test = cargo(&["test", "--package", "idem-redis", "--features", features]);
     test.env("IDEM_REDIS_SERVER", setup::redis_server()?);
     check_some(test.args(["--test", "store", "--", "native_tls::"]))
 }

@@ -171,8 +171,8 @@ async fn finds_a_prefix_through_sentinels() {
 
 /// Returns a server that requires a client certificate, its `rediss://` URL, and its self-signed certificate and key.
 fn tls_server() -> (RedisServer, String, [String; 2]) {
-    let [certificate, key] =
-        ["certificate", "key"].map(|name| format!("{}/../tests/redis/tls/{name}.pem", env!("CARGO_MANIFEST_DIR")));
+    let [certificate, key] = ["certificate", "key"]
+        .map(|name| format!("{}/../idem-redis/tests/redis/tls/{name}.pem", env!("CARGO_MANIFEST_DIR")));
     let server = RedisServer::builder().option("tls-cert-file", &certificate).option("tls-key-file", &key);
     let server = server.option("tls-ca-cert-file", &certificate).start().unwrap();
     let port = free_port().unwrap();

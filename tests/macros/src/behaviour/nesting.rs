@@ -1,4 +1,5 @@
-//! The scope and the retention of a call inside another. `tests/postgres/nesting.rs` covers calls inside `tx`.
+//! The scope and the retention of a call inside another. `idem-postgres/tests/postgres/nesting.rs` covers calls inside
+//! `tx`.
 
 use std::cell::Cell;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! The adapter for SeaORM that the manual links to.
 
-#[path = "../../../postgres/driver_suite.rs"]
+#[path = "../../../../idem-postgres/tests/postgres/driver_suite.rs"]
 #[expect(unused_macros, unused_imports, reason = "an ORM adds round trips of its own")]
 mod driver_suite;
 mod sea;
