@@ -6,8 +6,8 @@ use axum::extract::Request;
 use axum::middleware::{Next, from_fn};
 use axum::response::IntoResponse as _;
 use axum::{Extension, Router};
-use http::{HeaderName, StatusCode, header};
-use idem::http::{IdempotencyLayer, Problem, Verdict};
+use http::{HeaderName, Method, Response, StatusCode, header};
+use idem::http::{Admission, IdempotencyLayer, Problem, Verdict};
 use idem::{Attempt, Engine, OnCrash, Outcome, Policy, idempotent, with_engine};
 use tokio::time::{sleep, timeout};
 use tower::ServiceBuilder;
@@ -15,7 +15,8 @@ use tower_http::cors::CorsLayer;
 use tower_http::timeout::TimeoutLayer;
 
 use crate::direct::{KEY, app, call, counter, matches, post, shared, typed};
-use crate::support::{LONG, engine, redis};
+use crate::frameworks::apps::actix;
+use crate::support::{LONG, Tenant, engine, layer, redis, send};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -82,6 +83,43 @@ async fn errors_can_have_the_format_of_the_service() {
     assert_eq!(call(&app, typed("application/grpc"), "").await.header("grpc-status"), Some("14"));
     let app = counter().layer(layer.render_errors(|problem, _| problem.documented_at("/errors").into_response()));
     assert_eq!(call(&app, post("/"), "").await.json()["type"], "/errors#shut_down");
+}
+
+/// Stores no response, and renders every 409 as an empty 422.
+fn single_use_keys(per_user: IdempotencyLayer) -> IdempotencyLayer {
+    per_user
+        .name("api")
+        .admit(|request, _| {
+            let applies =
+                [Method::POST, Method::PUT].contains(&request.method) && request.extensions.get::<Tenant>().is_some();
+            let key = request.headers.get("idempotency-key").filter(|key| applies && key.len() <= 32);
+            key.map_or(Admission::pass(), Admission::key)
+        })
+        .compare_nothing()
+        .verdict(|_| Verdict::Keep)
+        .policy(Policy::inherit().retention(Duration::from_mins(2)).discard_result())
+        .render_errors(|problem, _| {
+            let mut response = Response::new(String::new());
+            *response.status_mut() = if problem.status() == StatusCode::CONFLICT {
+                StatusCode::UNPROCESSABLE_ENTITY
+            } else {
+                problem.status()
+            };
+            response
+        })
+}
+
+#[tokio::test]
+async fn any_duplicate_gets_an_empty_422() {
+    let service = actix(vec![single_use_keys(layer(&Engine::in_memory()))]);
+    assert_eq!(send(service.post("/shop/200", "finished")).await.status, 200);
+    assert_eq!(send(service.post("/shop/500", "failed")).await.status, 500);
+    tokio::spawn(send(service.post("/shop/slow", "running")));
+    service.shop.begun(3).await;
+    for key in ["finished", "failed", "running"] {
+        let duplicate = send(service.post("/shop/echo", key).body("another request")).await;
+        assert_eq!((duplicate.status, duplicate.text(), service.runs()), (422, "", 3));
+    }
 }
 
 #[tokio::test]

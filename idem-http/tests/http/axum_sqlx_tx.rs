@@ -1,6 +1,6 @@
 //! Transaction middleware inside the layer, as in the example, and what goes wrong if it is outside.
 
-#[path = "../../../examples/sqlx_transaction.rs"]
+#[path = "../../examples/sqlx_transaction.rs"]
 #[expect(dead_code, reason = "the tests replace `main`")]
 mod example;
 
