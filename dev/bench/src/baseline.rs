@@ -98,35 +98,9 @@ impl Baseline {
             }
         }
     }
-    /// Handles fresh orders, which are all claimed in one pipeline and completed in another.
-    pub(crate) async fn call_all(&self, orders: &[String]) -> Result<Vec<Outcome>, Failure> {
-        let mut connection = self.connection();
-        let tokens: Vec<_> = orders.iter().map(|_| token()).collect();
-        let mut claims = redis::pipe();
-        for (order, token) in orders.iter().zip(&tokens) {
-            claims.add_command(claim(&key(order), token));
-        }
-        let earlier: Vec<Option<Vec<u8>>> = claims.query_async(&mut connection).await?;
-        if earlier.iter().any(Option::is_some) {
-            return Err("an order in the batch already has a record".into());
-        }
-        COMPLETE.load_async(&mut connection).await?;
-        let mut completions = redis::pipe();
-        let mut outcomes = Vec::new();
-        for (order, token) in orders.iter().zip(&tokens) {
-            let result = effect(order).await;
-            completions.invoke_script(COMPLETE.key(key(order)).arg(token).arg(settled(&result)?).arg(TTL_MS));
-            outcomes.push(Outcome::Result(result));
-        }
-        let completed: Vec<bool> = completions.query_async(&mut connection).await?;
-        if completed.contains(&false) {
-            return Err("a claim was lost".into());
-        }
-        Ok(outcomes)
-    }
 }
 
-pub(crate) fn client(url: &str, nodelay: bool) -> Result<redis::Client, Failure> {
+fn client(url: &str, nodelay: bool) -> Result<redis::Client, Failure> {
     let settings = TcpSettings::default().set_nodelay(nodelay);
     Ok(redis::Client::open(url.into_connection_info()?.set_tcp_settings(settings))?)
 }

@@ -55,6 +55,6 @@ where
 }
 
 #[expect(clippy::cast_precision_loss, reason = "nobody makes 2^52 calls")]
-pub(crate) fn per_second(calls: usize, took: Duration) -> f64 {
+fn per_second(calls: usize, took: Duration) -> f64 {
     calls as f64 / took.as_secs_f64()
 }

@@ -7,7 +7,6 @@
 
 mod alternatives;
 mod baseline;
-mod batch;
 mod burst;
 mod commands;
 mod compression;
@@ -17,9 +16,7 @@ mod durability;
 mod effect;
 mod encoding;
 mod failure;
-mod far;
 mod http;
-mod in_process;
 mod listing;
 mod load;
 mod many_keys;

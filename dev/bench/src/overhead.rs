@@ -7,7 +7,7 @@ use crate::baseline::Baseline;
 use crate::failure::Failure;
 use crate::plan::Plan;
 use crate::report::Report;
-use crate::{batch, commands, far, in_process, many_keys, memory, throughput};
+use crate::{commands, many_keys, memory, throughput};
 
 pub(crate) fn measure(runtime: &Runtime, server: &RedisServer, plan: Plan, quick: bool) -> Result<Report, Failure> {
     let (keys, many) = if quick { (memory::FEW_KEYS, many_keys::QUICK_MANY) } else { (memory::KEYS, many_keys::MANY) };
@@ -18,11 +18,8 @@ pub(crate) fn measure(runtime: &Runtime, server: &RedisServer, plan: Plan, quick
     Ok(Report {
         commands_per_call: commands::count(runtime, server)?,
         rows: throughput::compare(runtime, server, &baseline, &nagle, plan)?,
-        far: step("distant server", || far::measure(runtime, server, plan))?,
-        batch: step("batches", || batch::measure(runtime, server, &baseline, plan))?,
         many_keys: step("large keyspace", || many_keys::measure(runtime, many, plan))?,
         bytes_per_key: step("memory", || memory::compare(runtime, server, &baseline, keys))?,
-        in_process_ns: step("in-memory store", || in_process::measure(server, quick))?,
     })
 }
 

@@ -4,10 +4,7 @@ use std::fmt;
 
 use serde::Serialize;
 
-use crate::batch::Batch;
 use crate::commands::CommandsPerCall;
-use crate::far::Far;
-use crate::in_process::InProcess;
 use crate::many_keys::ManyKeys;
 use crate::memory::BytesPerKey;
 use crate::throughput::{Case, Load, Row};
@@ -15,12 +12,9 @@ use crate::throughput::{Case, Load, Row};
 #[derive(Serialize)]
 pub(crate) struct Report {
     pub(crate) rows: Vec<Row>,
-    pub(crate) far: Vec<Far>,
-    pub(crate) batch: Batch,
     pub(crate) many_keys: ManyKeys,
     pub(crate) bytes_per_key: BytesPerKey,
     pub(crate) commands_per_call: CommandsPerCall,
-    pub(crate) in_process_ns: InProcess,
 }
 
 impl fmt::Display for Report {
@@ -45,22 +39,13 @@ impl fmt::Display for Report {
                  | {p50_ratio:.2} | {p99_ratio:.2} | {commands} |"
             )?;
         }
-        for Far { callers, round_trips, .. } in &self.far {
-            writeln!(out, "\nfirst call, {callers} callers, server 5 ms away: {round_trips:.2} round trips")?;
-        }
-        let Batch { one_by_one, together, by_hand } = &self.batch;
-        writeln!(
-            out,
-            "\n500 messages, per second: {one_by_one:.0} sequential, {together:.0} concurrent, {by_hand:.0} hand-pipelined"
-        )?;
         let ManyKeys { keys, few, many, bytes_per_key } = &self.many_keys;
         let ratio = few / many;
         writeln!(
             out,
             "\nfirst-call time with {keys} records, relative to 10000: {ratio:.2}; {bytes_per_key:.0} bytes per record"
         )?;
-        self.write_bytes(out)?;
-        self.write_in_process(out)
+        self.write_bytes(out)
     }
 }
 
@@ -77,14 +62,5 @@ impl Report {
             writeln!(out, "{what:24} {bare:11.1} {idem:10.1} {:7.3}", idem / bare)?;
         }
         writeln!(out, "(the user's key is 36 characters; \"same Redis key\" includes idem's prefix on both sides)")
-    }
-
-    fn write_in_process(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(out, "\nnanoseconds per call in memory       first     replay")?;
-        let InProcess { alone, measured, traced, cached } = &self.in_process_ns;
-        for (what, ns) in [("idem", alone), ("with an exporter", measured), ("with an exporter and spans", traced)] {
-            writeln!(out, "{what:32} {:9} {:10}", ns.first, ns.replay)?;
-        }
-        writeln!(out, "{:32} {:>9} {:10}", "from a cache", "", cached.replay)
     }
 }
