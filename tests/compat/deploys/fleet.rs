@@ -9,7 +9,7 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use test_support::{Postgres, RedisServer};
 
 use crate::previous;
-use crate::protocol::{Batch, Config, Entry, Flaw, Migration, Phase, Report};
+use crate::worker::protocol::{Batch, Config, Entry, Flaw, Migration, Phase, Report};
 
 pub(crate) const ORDERS: u32 = 200;
 const BATCH: u32 = 10;

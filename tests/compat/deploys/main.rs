@@ -2,19 +2,20 @@
 
 mod fleet;
 mod previous;
-#[path = "../worker/protocol.rs"]
-mod protocol;
-#[path = "../worker/refund_protocol.rs"]
-mod refund_protocol;
 mod refunds;
 mod steps;
+#[path = "../worker"]
+mod worker {
+    pub(crate) mod protocol;
+    pub(crate) mod refund_protocol;
+}
 
 use fleet::{Fleet, ORDERS};
-use protocol::Entry::{self, ClientKey, Function, Http, Nested, SecondEngine, Streams, Tx};
-use protocol::Flaw::{BrokenUpload, NoPermission};
-use protocol::Layers;
-use protocol::Migration::{self, Move, Rename};
-use protocol::Phase::{self, After, Before, Overlap, Switched};
+use worker::protocol::Entry::{self, ClientKey, Function, Http, Nested, SecondEngine, Streams, Tx};
+use worker::protocol::Flaw::{BrokenUpload, NoPermission};
+use worker::protocol::Layers;
+use worker::protocol::Migration::{self, Move, Rename};
+use worker::protocol::Phase::{self, After, Before, Overlap, Switched};
 
 /// Upgrades idem from the previous release, and rolls it back.
 fn upgrade(entry: Entry, migration: Migration, phase: Phase) {

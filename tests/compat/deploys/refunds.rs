@@ -8,7 +8,7 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 
 use test_support::{Postgres, RedisServer};
 
-use crate::refund_protocol::Request;
+use crate::worker::refund_protocol::Request;
 
 const LEASE: u64 = 30;
 const DELAY: u64 = 300;

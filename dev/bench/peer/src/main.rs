@@ -3,18 +3,15 @@
 //! With the arguments of `counted`, it makes a fixed number of HTTP requests instead.
 
 #[expect(dead_code, reason = "shared with the main benchmark")]
-#[path = "../../src/effect.rs"]
-mod effect;
-#[path = "../../src/failure.rs"]
-mod failure;
-#[path = "../../src/load.rs"]
-mod load;
-#[path = "../../src/route.rs"]
-mod route;
-#[path = "../../src/shapes.rs"]
-mod shapes;
-#[path = "../../src/sized.rs"]
-mod sized;
+#[path = "../../src"]
+mod shared {
+    pub(crate) mod effect;
+    pub(crate) mod failure;
+    pub(crate) mod load;
+    pub(crate) mod route;
+    pub(crate) mod shapes;
+    pub(crate) mod sized;
+}
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,6 +26,7 @@ use redis::io::tcp::TcpSettings;
 use failure::Failure;
 use load::Stop;
 use shapes::Shape;
+use shared::{effect, failure, load, route, shapes, sized};
 use sized::{Case, Library};
 
 const USAGE: &str = "usage: bench-peer URL function|http|CASE, or bench-peer URL http first|replay CALLERS CALLS";

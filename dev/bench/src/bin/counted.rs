@@ -3,30 +3,19 @@
 //! This program is also built against earlier releases, so it uses only the API of 70c77ef.
 
 #[expect(dead_code, reason = "shared with the main benchmark")]
-#[path = "../baseline.rs"]
-mod baseline;
-#[expect(dead_code, reason = "shared with the main benchmark")]
-#[path = "../effect.rs"]
-mod effect;
-#[path = "../failure.rs"]
-mod failure;
-#[expect(dead_code, reason = "shared with the main benchmark")]
-#[path = "../load.rs"]
-mod load;
-#[expect(dead_code, reason = "shared with the main benchmark")]
-#[path = "../outcome.rs"]
-mod outcome;
-#[path = "../route.rs"]
-mod route;
-#[path = "../shapes.rs"]
-mod shapes;
-#[expect(dead_code, reason = "shared with the main benchmark")]
-#[path = "../side.rs"]
-mod side;
-#[path = "../sized.rs"]
-mod sized;
-#[path = "../with_idem.rs"]
-mod with_idem;
+#[path = ".."]
+mod shared {
+    pub(crate) mod baseline;
+    pub(crate) mod effect;
+    pub(crate) mod failure;
+    pub(crate) mod load;
+    pub(crate) mod outcome;
+    pub(crate) mod route;
+    pub(crate) mod shapes;
+    pub(crate) mod side;
+    pub(crate) mod sized;
+    pub(crate) mod with_idem;
+}
 
 use std::time::Duration;
 
@@ -38,6 +27,7 @@ use baseline::Baseline;
 use failure::Failure;
 use load::{Round, Stop, drive};
 use outcome::Outcome;
+use shared::{baseline, effect, failure, load, outcome, route, shapes, side, sized, with_idem};
 use side::Side;
 use sized::{Case, Kind};
 use with_idem::Idem;

@@ -7,7 +7,7 @@ use tempfile::NamedTempFile;
 
 use super::{DELAY, LEASE, Skip, Worker, on_postgres, on_redis};
 use crate::previous;
-use crate::refund_protocol::{Fault, Request};
+use crate::worker::refund_protocol::{Fault, Request};
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Release {
