@@ -158,7 +158,7 @@ fn read(path: impl AsRef<Path>) -> String {
 
 #[test]
 fn the_manuals_payments_are_the_ones_that_are_tested() {
-    let tested = normalized(&read("tests/api/checkout/payments.rs"));
+    let tested = normalized(&read("tests/examples/checkout/manual/payments.rs"));
     for (page, start, end) in [
         ("docs/http.md", "fnfor_payments", "}"),
         ("docs/http.md", "implIntoResponseforPayError", "}}}"),
@@ -204,7 +204,7 @@ fn the_pages_of_the_recipes_quote_their_examples() {
         let paths = directories.iter().flat_map(|directory| files(&examples.join(directory), "rs"));
         let sources: Vec<_> = paths.map(|path| normalized(&read(path))).collect();
         let mut listings = listings(page);
-        // `never_retried`, its `disconnects` and `recipes::queued_webhook::formats` have the originals of these.
+        // `never_retried`, its `disconnects` and the queued webhook's `formats` have the originals of these.
         let starts = ["use idem::{OnOutage,", "async fn webhook(", "async fn receive_with_id("];
         listings.retain(|code| !starts.iter().any(|start| code.starts_with(start)));
         assert!(!listings.is_empty(), "{page} has no listing");
@@ -221,6 +221,7 @@ fn the_short_recipes_and_the_scheduled_job_are_quoted_whole() {
     let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples");
     let quotes = QUOTING.map(|(page, _)| listings(page)).concat();
     let mut paths = files(&examples.join("recipes"), "rs");
+    paths.retain(|path| !path.starts_with(examples.join("recipes/stubs")));
     // The manual shows a part of the two long recipes, and tells its reader to copy their files.
     paths.retain(|path| !["main.rs", "encrypted.rs", "long_job.rs"].iter().any(|name| path.ends_with(name)));
     paths.extend(["job.rs", "variants/exclusive.rs"].map(|file| examples.join("scheduled_job").join(file)));

@@ -1,5 +1,4 @@
 //! Collects what a test logs.
-#![cfg(feature = "macros")]
 
 use std::io;
 use std::sync::{Arc, Mutex};

@@ -1,22 +1,20 @@
-//! Tests of the facade: the macros, the examples and the documentation.
+//! Tests of the facade: the macros and the documentation.
 
-mod checkout;
 mod derived_keys;
 mod documents;
 mod event_keys;
-mod examples;
 mod existing;
 mod expressions;
 mod futures;
 mod joins;
+#[cfg(feature = "macros")]
 mod log;
 mod messages;
 mod names;
 mod never_retried;
 mod occurrences;
 mod payments;
-mod recipes;
-mod shutdown;
+mod pool;
 mod small_store;
 mod switching;
 mod tutorial;

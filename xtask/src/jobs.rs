@@ -4,7 +4,7 @@ use crate::cargo::{Outcome, cargo, check_some};
 use crate::error::Error;
 use crate::{setup, threads};
 
-pub(crate) const MANIFEST: [&str; 2] = ["--manifest-path", "tests/jobs/Cargo.toml"];
+pub(crate) const MANIFEST: [&str; 2] = ["--manifest-path", "tests/examples/scheduled_job/schedulers/Cargo.toml"];
 
 /// Runs replicas of the scheduled job under each scheduler and through a simulated year, and the background job on
 /// apalis.

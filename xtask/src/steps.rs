@@ -157,6 +157,10 @@ const WORKLOADS: &str = "workloads::";
 /// The slowest of the engine's other tests, which simulate tens of thousands of calls on a paused clock.
 const OVERLOADS: [&str; 2] = ["refusal::", "callers_with_deadlines_are_served_at_capacity"];
 const RELEASE_SEEDS: &str = "2000";
+/// The test targets of the recipes.
+const RECIPES: [&str; 4] = ["--test", "recipes", "--test", "scheduled_job"];
+/// Their tests that need an optimized build.
+const SLOW_DRILLS: &str = "survives_the_slow_drills";
 /// A test that starts the CLI hundreds of times.
 const RUNBOOK: &str = "five_hundred_records_are_resolved_with_the_runbook";
 /// A test that runs a build of its own.
@@ -216,7 +220,7 @@ impl Step {
             Self::Sqs => brokers::sqs(),
             Self::Dynamodb => dynamodb::check(),
             Self::Jobs => jobs::check(),
-            Self::Drills => check_some(&mut cargo(&["test", "--release", "--package", "drills", "--", "--ignored"])),
+            Self::Drills => drills(),
             Self::Recipes => recipes(),
             Self::Kafka => brokers::slow_kafka(),
             Self::Exits => brokers::exits(),
@@ -255,7 +259,7 @@ fn native_tls() -> Result<Outcome, Error> {
 }
 
 fn payments() -> Result<Outcome, Error> {
-    let sequences = check_some(&mut tests(&["--test", "api", "--", PAYMENTS])?)?;
+    let sequences = check_some(&mut tests(&["--test", "checkout", "--test", "single_charge", "--", PAYMENTS])?)?;
     if sequences != Outcome::Passed {
         return Ok(sequences);
     }
@@ -271,14 +275,15 @@ fn simulation() -> Result<Outcome, Error> {
     check_some(tests(&["--test", "engine", "--"])?.args(OVERLOADS))
 }
 
+fn drills() -> Result<Outcome, Error> {
+    let mut test = cargo(&["test", "--release", "--package", "example-tests"]);
+    check_some(test.args(RECIPES).args(["--", "--ignored", SLOW_DRILLS]))
+}
+
 fn recipes() -> Result<Outcome, Error> {
-    let alerts = check_some(&mut tests(&["--test", "monitoring", "--", "--ignored", "traffic::"])?)?;
-    if alerts != Outcome::Passed {
-        return Ok(alerts);
-    }
-    let faults = check_some(&mut tests(&["--test", "api", "--", "--ignored", "recipes::queued_webhook::"])?)?;
-    if faults != Outcome::Passed {
-        return Ok(faults);
+    let slow = check_some(tests(&RECIPES)?.args(["--", "--ignored", "--skip", SLOW_DRILLS]))?;
+    if slow != Outcome::Passed {
+        return Ok(slow);
     }
     check_some(&mut tests(&["--test", "cli", "--", RUNBOOK])?)
 }

@@ -3,7 +3,8 @@
 #[path = "../../examples/actix_service.rs"]
 #[expect(dead_code, reason = "the tests replace `main`")]
 mod actix_service;
-#[path = "../../../tests/api/shutdown/service.rs"]
+#[expect(unreachable_pub, reason = "shared with the tests of the examples")]
+#[path = "../../../tests/examples/support/service.rs"]
 mod service;
 
 use std::time::Duration;

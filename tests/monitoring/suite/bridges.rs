@@ -1,9 +1,10 @@
 //! The recipes in `examples/metrics` expose what the dashboard and the rules query.
 
-#[path = "../../../examples/metrics/opentelemetry.rs"]
-mod opentelemetry_recipe;
-#[path = "../../../examples/metrics/prometheus.rs"]
-pub(crate) mod prometheus_recipe;
+#[path = "../../../examples/metrics"]
+pub(crate) mod recipes {
+    pub(crate) mod opentelemetry;
+    pub(crate) mod prometheus;
+}
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -116,7 +117,7 @@ fn assert_satisfies_the_dashboard(exposed: &Exposition) {
 #[test]
 fn the_prometheus_crate_exposes_what_the_dashboard_queries() {
     let registry = Registry::new();
-    let recorder = prometheus_recipe::recorder(&registry).unwrap();
+    let recorder = recipes::prometheus::recorder(&registry).unwrap();
     let _recording = metrics_024::set_default_local_recorder(&recorder);
     assert_satisfies_the_dashboard(&scrape(&registry));
 }
@@ -125,8 +126,8 @@ fn the_prometheus_crate_exposes_what_the_dashboard_queries() {
 fn opentelemetry_exposes_what_the_dashboard_queries() {
     let registry = Registry::new();
     let exporter = opentelemetry_prometheus::exporter().with_registry(registry.clone()).build().unwrap();
-    let provider = SdkMeterProvider::builder().with_view(opentelemetry_recipe::view).with_reader(exporter).build();
-    let recorder = opentelemetry_recipe::recorder(&provider);
+    let provider = SdkMeterProvider::builder().with_view(recipes::opentelemetry::view).with_reader(exporter).build();
+    let recorder = recipes::opentelemetry::recorder(&provider);
     let _recording = metrics::set_default_local_recorder(&recorder);
     assert_satisfies_the_dashboard(&scrape(&registry));
 }
@@ -135,9 +136,9 @@ fn opentelemetry_exposes_what_the_dashboard_queries() {
 #[test]
 fn opentelemetry_pushes_what_an_otlp_receiver_translates_to_the_same_names() {
     let exporter = InMemoryMetricExporter::default();
-    let builder = SdkMeterProvider::builder().with_view(opentelemetry_recipe::view);
+    let builder = SdkMeterProvider::builder().with_view(recipes::opentelemetry::view);
     let provider = builder.with_periodic_exporter(exporter.clone()).build();
-    let recorder = opentelemetry_recipe::recorder(&provider);
+    let recorder = recipes::opentelemetry::recorder(&provider);
     let _recording = metrics::set_default_local_recorder(&recorder);
     // The second export follows no change, and must still have every metric.
     exercise(|| provider.force_flush().and_then(|()| provider.force_flush())).unwrap();

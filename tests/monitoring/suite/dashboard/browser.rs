@@ -8,7 +8,7 @@ use prometheus::{Registry, TextEncoder};
 use test_support::prometheus::with_interval;
 use test_support::{Prometheus, RedisServer};
 
-use crate::bridges::prometheus_recipe;
+use crate::bridges::recipes;
 use crate::support::files;
 use crate::support::page::{await_data, await_text, has_programs};
 
@@ -63,7 +63,7 @@ fn in_chromium_numbers_are_exact_and_labels_stay_text() {
 #[tokio::main(flavor = "current_thread")]
 async fn metrics_of_the_tutorial() -> String {
     let registry = Registry::new();
-    let recorder = prometheus_recipe::recorder(&registry).expect("the registry is empty");
+    let recorder = recipes::prometheus::recorder(&registry).expect("the registry is empty");
     let _recorder = metrics_024::set_default_local_recorder(&recorder);
     let server = RedisServer::start().expect("Redis starts");
     let engine = Engine::new(RedisStore::from_url(&server.url()).expect("the URL is valid"));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use idem::{Engine, Error, Policy};
 use prometheus::{Registry, TextEncoder};
 
-use crate::bridges::prometheus_recipe;
+use crate::bridges::recipes;
 use crate::support::exposition::{Exposition, Labels};
 use crate::support::files;
 
@@ -20,7 +20,7 @@ const DAY_SECONDS: usize = 86_400;
 #[tokio::main(flavor = "current_thread", start_paused = true)]
 async fn scrape() -> Exposition {
     let registry = Registry::new();
-    let recorder = prometheus_recipe::recorder(&registry).expect("the registry is empty");
+    let recorder = recipes::prometheus::recorder(&registry).expect("the registry is empty");
     let _recorder = metrics_024::set_default_local_recorder(&recorder);
     let engine = Engine::in_memory();
     let refund = engine.operation("refund").policy(Policy::new().at_most_once()).key("order");

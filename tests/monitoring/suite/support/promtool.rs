@@ -52,13 +52,6 @@ pub(crate) fn case(series: &[Value], checks: &[Value]) -> Value {
     json!({"interval": "1m", "input_series": series, "promql_expr_test": checks})
 }
 
-/// Returns a check that `query` selects exactly these alerts, each with its `operation` label, at `time`.
-pub(crate) fn expect_alerts(query: &str, time: &str, alerts: &[(&str, &str)]) -> Value {
-    let labels = alerts.iter().map(|(alert, operation)| format!(r#"{{alertname="{alert}",operation="{operation}"}}"#));
-    let samples: Vec<_> = labels.map(|labels| json!({"labels": labels, "value": 1})).collect();
-    json!({"expr": format!("group by (alertname, operation) ({query})"), "eval_time": time, "exp_samples": samples})
-}
-
 /// Unlike `unwrap`, this keeps the line breaks of promtool's report.
 #[track_caller]
 pub(crate) fn assert_passed(result: Result<(), String>) {
