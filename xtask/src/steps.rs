@@ -41,7 +41,7 @@ pub(crate) enum Step {
     Brokers,
     /// The CLI without its broker features
     PlainCli,
-    /// Results and fingerprints with the optional features of `serde_json`
+    /// Results, fingerprints and the key of a tool call with the optional features of `serde_json`
     SerdeJson,
     /// Each alert fires on a real Prometheus, Chromium shows the dashboard page, and the mixin's presets and settings work
     Alerts,
@@ -212,7 +212,14 @@ impl Step {
             Self::Ui => check(&mut tests(&["--test", "ui"])?),
             Self::Servers => servers::check(),
             Self::NativeTls => native_tls(),
-            Self::SerdeJson => check(&mut tests(&["--features", SERDE_JSON, "--test", "codec"])?),
+            Self::SerdeJson => check(&mut tests(&["--features", SERDE_JSON, "--test", "codec"])?)?.and(&mut tests(&[
+                "--features",
+                SERDE_JSON,
+                "--test",
+                "recipes",
+                "--",
+                "tool_call::",
+            ])?),
             Self::Alerts => alerts(),
             Self::Chaos => chaos::check_fixed_run(),
             Self::Brokers => brokers::rabbitmq_and_kafka(),

@@ -28,6 +28,17 @@ async fn a_batch_passes_on_a_retryable_error_of_idem() {
     assert!(error.downcast_ref().is_some_and(idem::Error::is_retryable), "{error:#}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn an_overlapping_or_later_run_succeeds_and_sends_nothing_again() {
+    idem::test_engine!();
+    downstream::takes("deliver", std::time::Duration::from_secs(40));
+    let run = || Box::pin(run_batch(vec![1], std::future::pending::<()>()));
+    tokio::try_join!(run(), run()).unwrap();
+    tokio::time::sleep(std::time::Duration::from_hours(29 * 24)).await;
+    run().await.unwrap();
+    assert_eq!(downstream::requests("deliver"), 1);
+}
+
 async fn request() -> bool {
     let result = run_batch((0..BATCH_SIZE).collect(), fleet::sigterm()).await;
     result.inspect(|()| ledger::report_done(0..BATCH_SIZE)).is_ok()

@@ -27,6 +27,21 @@ async fn a_retry_mails_the_invoice_that_the_first_attempt_rendered() {
     assert_eq!(downstream::take("send_mail"), ["7, [201; 300000]"]);
 }
 
+/// An upload that has timed out can still arrive after the next attempt's.
+#[tokio::test]
+async fn each_attempt_uploads_to_an_object_of_its_own() {
+    idem::test_engine!();
+    let (sender, objects) = std::sync::mpsc::channel();
+    downstream::on("upload", move |request| {
+        sender.send(request.arguments).unwrap();
+        std::future::ready(Err(anyhow::anyhow!("the upload timed out")))
+    });
+    for _ in 0..2 {
+        mail_invoice(7).await.unwrap_err();
+    }
+    assert_ne!(objects.try_recv().unwrap(), objects.try_recv().unwrap());
+}
+
 const DRILLS: Recipe = Recipe {
     effect: Some("render_invoice"),
     caller: Some(Caller { request: |_| respond(call()), timeout: 3600, pause: 5 }),

@@ -20,6 +20,15 @@ async fn a_conflict_of_the_old_lock_is_not_replayed() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_ticket_is_replayed_for_as_long_as_the_old_code_kept_it() {
+    idem::test_engine!();
+    open_ticket("request-1", "Cannot log in").await.unwrap();
+    tokio::time::sleep(std::time::Duration::from_hours(6 * 24)).await;
+    open_ticket("request-1", "Cannot log in").await.unwrap();
+    assert_eq!(downstream::requests("open_with_set_nx"), 1);
+}
+
 /// Opens a ticket every minute. Once an hour, a request finds the old lock held, and another one arrives twice.
 async fn traffic(minute: u32) {
     let request = format!("request-{minute}");
