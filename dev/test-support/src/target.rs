@@ -26,12 +26,12 @@ pub fn directory() -> &'static Path {
 ///
 /// # Panics
 ///
-/// Panics if it is missing. `cargo test` builds the examples, but `cargo test --test` does not.
+/// Panics if it is missing. `cargo test` builds a package's examples, unless it selects a test or another package.
 #[must_use]
 #[track_caller]
 pub fn example(name: &str) -> PathBuf {
     let program = directory().join("examples").join(name);
-    assert!(program.exists(), "{} is missing: run `cargo build --example {name}` first", program.display());
+    assert!(program.exists(), "{} is missing: build the examples first, as tests/README.md says", program.display());
     program
 }
 

@@ -1,11 +1,7 @@
 //! Tests of the Redis store on real servers: standalone, Cluster and Sentinel.
 //!
-//! These tests are slow or need optional features of idem. `main.rs` lists the quick ones. This command runs both:
-//!
-//! ```text
-//! cargo test -p idem-redis --features credentials,tls-rustls \
-//!     --features idem-rs/axum,idem-rs/compression,idem-rs/messagepack,idem-rs/redis-streams,idem-rs/testing
-//! ```
+//! These tests are slow or need optional features of idem. `main.rs` lists the quick ones.
+//! `tests/README.md` in the workspace has the command that runs both.
 
 #![allow(clippy::unwrap_used, reason = "`allow-unwrap-in-tests` does not cover the functions that tests share")]
 

@@ -1,4 +1,6 @@
 //! Runs `examples/checkout`, also through every sequence of events. `manual` does that for the payments of the manual.
+//!
+//! `orders` tests the example's charge, and `returns` its refund. `refunds` and `keys` test two variants of that refund.
 
 mod alerts;
 /// The example has its own formatting.

@@ -1,10 +1,14 @@
 //! Tests `examples/recipes`. A recipe's module has the tests of its behavior, its drills and its day of traffic.
 //!
-//! To add a recipe, follow `form`, which is the shortest:
+//! To add a recipe, follow the three files of `form`:
 //!
-//! 1. In `examples/recipes/`, write its file and its namesake in `stubs/`, and list the latter in `main.rs`. Quote the
-//!    whole recipe on its page of the manual.
-//! 2. Write its module here. A recipe with a side effect needs drills.
+//! 1. In `examples/recipes/`, write `NAME.rs` and `stubs/NAME.rs`, and add the name to both lists in `main.rs`. Quote the
+//!    whole recipe on its page of the manual, which the tests in `tests/api/documents.rs` check.
+//! 2. In this directory, write `NAME.rs`, and declare it below. `support/downstream.rs` delays, fails and counts the
+//!    requests of its stubs. Add drills, unless the recipe is only about its result or about older code.
+//!
+//! The ignored tests are slow. Run those of one recipe with `NAME:: -- --ignored --skip survives_the_slow_drills`, and
+//! leave the slow drills to `cargo xtask release-check --only drills`, which optimizes them.
 #![allow(clippy::unused_async, reason = "the stubs stand in for async code")]
 
 /// Discards the errors that the recipes print, which would bury the report of a failed drill.
@@ -45,13 +49,26 @@ use support::downstream;
 use support::program::{command, printed};
 use test_support::RedisServer;
 
+/// Returns the name of each recipe in the example.
+fn recipes() -> impl Iterator<Item = String> {
+    let stubs = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/recipes/stubs"));
+    stubs
+        .expect("a directory")
+        .filter_map(|file| Some(file.ok()?.file_name().to_str()?.strip_suffix(".rs")?.to_owned()))
+}
+
+#[test]
+fn each_recipe_has_a_module_of_tests() {
+    let untested: Vec<_> =
+        recipes().filter(|name| !include_str!("main.rs").contains(&format!("\nmod {name};"))).collect();
+    assert_eq!(untested, [""; 0]);
+}
+
 #[test]
 fn each_short_recipe_replays_its_duplicate_without_a_side_effect() {
     let server = RedisServer::start().unwrap();
-    for stubs in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/recipes/stubs")).unwrap() {
-        let path = stubs.unwrap().path();
-        let recipe = path.file_stem().unwrap().to_str().unwrap();
-        let text = printed(command("recipes").arg(recipe).env("REDIS_URL", server.url())).join("\n");
+    for recipe in recipes() {
+        let text = printed(command("recipes").arg(&recipe).env("REDIS_URL", server.url())).join("\n");
         let (side_effects, outcomes) = text.split_once("first call: ").unwrap();
         let (first, duplicate) = outcomes.split_once("\nduplicate: ").unwrap();
         assert_ne!(side_effects, "", "{recipe}");

@@ -12,8 +12,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 
-use self::drill::Drill;
-pub use self::drill::START;
+pub use self::drill::{Drill, Fault, START};
 use self::excuses::{CRASH, ERROR, Excuse, HANG, OUTAGE, SHUTDOWN};
 use self::ledger::Finding;
 
@@ -45,6 +44,9 @@ pub struct Caller {
 }
 
 /// The defaults of a recipe that serves requests. It still needs an `effect` and a `caller`.
+///
+/// These excuses allow repeats. A recipe with `at_most_once` must replace them with one for its blocked keys, which the
+/// ledger reports as [`Finding::Lost`].
 pub const SERVICE: Recipe = Recipe {
     effect: None,
     main: || serve().boxed(),
@@ -88,6 +90,10 @@ impl Recipe {
             let unexcused = drill.run(self).into_iter().filter(|&finding| !is_excused(drill, finding));
             failures.extend(unexcused.map(|finding| format!("{finding:?} in {drill:?}")));
         }
-        assert!(failures.is_empty(), "the recipe has no excuse for:\n{}", failures.join("\n"));
+        assert!(
+            failures.is_empty(),
+            "fix the recipe, or see `support/drills/excuses.rs`. It has no excuse for:\n{}",
+            failures.join("\n")
+        );
     }
 }

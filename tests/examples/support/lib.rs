@@ -1,4 +1,4 @@
-//! What the tests of several examples share. The other files and directories beside this one are named after examples.
+//! What the tests of several examples share.
 #![allow(
     async_fn_in_trait,
     missing_debug_implementations,

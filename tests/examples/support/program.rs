@@ -1,7 +1,7 @@
 //! Runs an example's program as a user would.
 //!
-//! The programs belong to the root package, so `cargo test -p example-tests` does not build them. Run
-//! `cargo build --examples --features axum,chrono,postgres,redis-streams` first, and again after you change one.
+//! The programs belong to the root package, so `cargo test -p example-tests` does not build them. `tests/README.md` has
+//! the command that does.
 
 use std::process::Command;
 

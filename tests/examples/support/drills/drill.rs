@@ -17,7 +17,7 @@ const OUTAGES: [u64; 5] = [5, 45, 300, 1800, 5400];
 
 /// Durations are in seconds.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) enum Fault {
+pub enum Fault {
     HangUp,
     RollingDeploy,
     /// This one of the two replicas crashes, and is replaced.
@@ -44,10 +44,10 @@ enum Moment {
 
 #[derive(Debug, Clone, Copy)]
 pub struct Drill {
-    pub(crate) fault: Fault,
+    pub fault: Fault,
     moment: Moment,
     /// How many seconds each item takes.
-    pub(crate) work: u64,
+    pub work: u64,
 }
 
 impl Drill {

@@ -32,7 +32,7 @@ pub(crate) struct Ledger {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) enum Stage {
+pub enum Stage {
     BeforeEffect,
     AfterEffect,
 }
