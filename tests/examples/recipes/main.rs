@@ -2,13 +2,21 @@
 //!
 //! To add a recipe, follow the three files of `form`:
 //!
-//! 1. In `examples/recipes/`, write `NAME.rs` and `stubs/NAME.rs`, and add the name to both lists in `main.rs`. Quote the
-//!    whole recipe on its page of the manual, which the tests in `tests/api/documents.rs` check.
+//! 1. In `examples/recipes/`, write `NAME.rs`, and `stubs/NAME.rs`, which includes it and defines `call`. Add the name to
+//!    both lists in `examples/recipes/main.rs`. Quote the whole recipe as `rust,ignore` in `docs/recipes.md`, `jobs.md`
+//!    or `webhooks.md`.
 //! 2. In this directory, write `NAME.rs`, and declare it below. `support/downstream.rs` delays, fails and counts the
-//!    requests of its stubs. Add drills, unless the recipe is only about its result or about older code.
+//!    requests of its stubs. Its drills start from `SERVICE`, or from `AT_MOST_ONCE` if it must not repeat. Its traffic
+//!    needs some duplicates, or it fires `IdemDuplicatesZero`.
 //!
-//! The ignored tests are slow. Run those of one recipe with `NAME:: -- --ignored --skip survives_the_slow_drills`, and
-//! leave the slow drills to `cargo xtask release-check --only drills`, which optimizes them.
+//! Then run these commands. The last one needs `promtool`, and optimizes the slow drills.
+//!
+//! ```text
+//! cargo run --example recipes --features axum,redis-streams NAME
+//! cargo test -p example-tests --test recipes
+//! cargo test --test api documents::
+//! cargo test -p example-tests --test recipes --release NAME:: -- --ignored
+//! ```
 #![allow(clippy::unused_async, reason = "the stubs stand in for async code")]
 
 /// Discards the errors that the recipes print, which would bury the report of a failed drill.
@@ -28,6 +36,7 @@ macro_rules! recipe {
     };
 }
 
+mod at_most_once;
 mod background_job;
 mod batch;
 mod encrypted;

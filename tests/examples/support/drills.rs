@@ -13,7 +13,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 
 pub use self::drill::{Drill, Fault, START};
-use self::excuses::{CRASH, ERROR, Excuse, HANG, OUTAGE, SHUTDOWN};
+use self::excuses::{BLOCKED, CRASH, ERROR, Excuse, HANG, OUTAGE, SHUTDOWN};
 use self::ledger::Finding;
 
 /// More than two rounds of the batch recipe's 20 concurrent calls.
@@ -44,9 +44,6 @@ pub struct Caller {
 }
 
 /// The defaults of a recipe that serves requests. It still needs an `effect` and a `caller`.
-///
-/// These excuses allow repeats. A recipe with `at_most_once` must replace them with one for its blocked keys, which the
-/// ledger reports as [`Finding::Lost`].
 pub const SERVICE: Recipe = Recipe {
     effect: None,
     main: || serve().boxed(),
@@ -57,6 +54,9 @@ pub const SERVICE: Recipe = Recipe {
     is_exclusive: false,
     excuses: &[CRASH, ERROR, SHUTDOWN, OUTAGE, HANG],
 };
+
+/// The same for a recipe that must not repeat.
+pub const AT_MOST_ONCE: Recipe = Recipe { excuses: &[BLOCKED, HANG], ..SERVICE };
 
 /// The `main` of a service that shuts down as the Production page says.
 async fn serve() {

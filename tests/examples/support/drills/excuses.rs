@@ -41,3 +41,10 @@ pub const TOO_SLOW: Excuse = |drill, finding| matches!(finding, Lost | Repeat(Ca
 
 /// A body hangs, in a recipe that leaves the timeout to its reader's code.
 pub const HANG: Excuse = |drill, finding| finding == Lost && drill.fault == Fault::NoResponse;
+
+/// `at_most_once` blocks the key in the cases in which another recipe would repeat.
+pub const BLOCKED: Excuse = |drill, finding| match drill.fault {
+    Fault::Crash(_) | Fault::AllCrash(_) | Fault::DownstreamDown(_) | Fault::StoreDown(20..) => finding == Lost,
+    Fault::RollingDeploy => finding == Lost && drill.work > GRACE,
+    _ => false,
+};
