@@ -212,14 +212,7 @@ impl Step {
             Self::Ui => check(&mut tests(&["--test", "ui"])?),
             Self::Servers => servers::check(),
             Self::NativeTls => native_tls(),
-            Self::SerdeJson => check(&mut tests(&["--features", SERDE_JSON, "--test", "codec"])?)?.and(&mut tests(&[
-                "--features",
-                SERDE_JSON,
-                "--test",
-                "recipes",
-                "--",
-                "tool_call::",
-            ])?),
+            Self::SerdeJson => serde_json(),
             Self::Alerts => alerts(),
             Self::Chaos => chaos::check_fixed_run(),
             Self::Brokers => brokers::rabbitmq_and_kafka(),
@@ -263,6 +256,14 @@ fn native_tls() -> Result<Outcome, Error> {
     let mut test = cargo(&["test", "--package", "idem-redis", "--features", features]);
     test.env("IDEM_REDIS_SERVER", setup::redis_server()?);
     check_some(test.args(["--test", "store", "--", "native_tls::"]))
+}
+
+fn serde_json() -> Result<Outcome, Error> {
+    let codec = check(&mut tests(&["--features", SERDE_JSON, "--test", "codec"])?)?;
+    if codec != Outcome::Passed {
+        return Ok(codec);
+    }
+    check_some(&mut tests(&["--features", SERDE_JSON, "--test", "recipes", "--", "tool_call::"])?)
 }
 
 fn payments() -> Result<Outcome, Error> {

@@ -126,8 +126,8 @@ async fn serializable_calls_resume_half_a_second_after_the_address_is_corrected(
 async fn correct_the_address(level: &str) {
     let Some(db) = Db::start(&[]).await else { return };
     db.run(&format!("ALTER DATABASE postgres SET default_transaction_isolation = '{level}'")).await;
-    let standby = db.server.replica().unwrap();
-    let address = Proxy::start(standby.port()).unwrap();
+    let standby = db.server.replica().expect("a standby");
+    let address = Proxy::start(standby.port()).expect("a proxy");
     for engine in engines(&address) {
         address.retarget(standby.port());
         join_all((0..16).map(|_| assert_read_only(&engine))).await;

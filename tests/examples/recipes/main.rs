@@ -2,9 +2,9 @@
 //!
 //! To add a recipe, follow the three files of `form`:
 //!
-//! 1. In `examples/recipes/`, write `NAME.rs`, and `stubs/NAME.rs`, which includes it and defines `call`. Add the name to
-//!    both lists in `examples/recipes/main.rs`. Quote the whole recipe as `rust,ignore` in `docs/recipes.md`, `jobs.md`
-//!    or `webhooks.md`.
+//! 1. In `examples/recipes/`, write `NAME.rs`, and `stubs/NAME.rs`, which includes it and defines `call`. Add the name
+//!    to both lists in `examples/recipes/main.rs`. Quote the whole recipe as `rust,ignore` in `docs/recipes.md`,
+//!    `jobs.md` or `webhooks.md`.
 //! 2. In this directory, write `NAME.rs`, and declare it below. `support/downstream.rs` delays, fails and counts the
 //!    requests of its stubs. Its drills start from `SERVICE`, or from `AT_MOST_ONCE` if it must not repeat. Its traffic
 //!    needs some duplicates, or it fires `IdemDuplicatesZero`.

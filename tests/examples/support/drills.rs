@@ -20,8 +20,8 @@ use self::ledger::Finding;
 pub const BATCH_SIZE: u64 = 45;
 
 pub struct Recipe {
-    /// The stub that has the side effect. With several `items`, its arguments must be the item's number. Leave it out if
-    /// the stub calls [`ledger::perform`] itself.
+    /// The stub that has the side effect. With several `items`, its arguments must be the item's number. Leave it out
+    /// if the stub calls [`ledger::perform`] itself.
     pub effect: Option<&'static str>,
     /// What each replica runs until it exits.
     pub main: fleet::Main,

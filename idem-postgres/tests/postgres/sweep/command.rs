@@ -23,7 +23,7 @@ async fn two_tenants() -> Option<Db> {
 }
 
 fn sweep_shop(url: &str) -> Output {
-    let mut lines = include_str!("../../../docs/postgres.md").lines();
+    let mut lines = include_str!("../../../../docs/postgres.md").lines();
     let command = lines.find(|line| line.contains("psql ") && line.contains("idem_sweep")).expect("the command");
     let postgres = find().expect("a Postgres").canonicalize().expect("a path");
     let programs = postgres.parent().expect("a directory");

@@ -1,4 +1,5 @@
-//! Runs calls at both levels through the same failover, then duplicates each one. `--nocapture` shows the losses.
+//! Runs calls at both levels through the same failover, then duplicates each one.
+#![expect(clippy::print_stdout, reason = "`--nocapture` shows the losses")]
 
 use test_support::{Direction, MASTER_NAME, Proxy, Sentinels};
 use tokio::task::JoinSet;

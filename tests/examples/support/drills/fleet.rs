@@ -1,7 +1,7 @@
 //! The replicas of a service, which share a store.
 //!
-//! Each replica has a runtime with a paused clock, so a crash also ends its detached calls. The runtimes take turns on one
-//! thread, and each turn advances one of them by [`STEP`].
+//! Each replica has a runtime with a paused clock, so a crash also ends its detached calls. The runtimes take turns on
+//! one thread, and each turn advances one of them by `STEP`.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;

@@ -108,8 +108,8 @@ async fn a_serializable_pool_that_has_connected_to_a_standby_recovers_after_the_
 async fn recover_from_a_standby(level: &str) {
     let Some(shop) = Shop::start(&[]) else { return };
     shop.sql(&format!("ALTER DATABASE postgres SET default_transaction_isolation = '{level}'"));
-    let standby = shop.server.replica().unwrap();
-    let address = Proxy::start(standby.port()).unwrap();
+    let standby = shop.server.replica().expect("a standby");
+    let address = Proxy::start(standby.port()).expect("a proxy");
     for new_call in [|| call("order"), keyless_call] {
         address.retarget(standby.port());
         let pool = pool_at(address.port(), 1);

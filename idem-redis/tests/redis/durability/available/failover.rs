@@ -19,6 +19,7 @@ fn is_primary(server: &RedisServer) -> bool {
 
 /// Starts up to 100 payments per second until `failover` has returned the new primary, and then retries them there.
 /// Returns how many ran twice.
+#[expect(clippy::print_stdout, reason = "`--nocapture` shows the counts")]
 async fn repeats_in<'a>(engine: &Engine, failover: impl Future<Output = &'a RedisServer>) -> usize {
     pay(engine, "warm-up").await;
     let charged = Arc::<Mutex<Vec<String>>>::default();
