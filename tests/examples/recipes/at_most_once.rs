@@ -1,4 +1,4 @@
-//! The drills of a function that must not repeat.
+//! Tests the drills for a recipe that must not repeat, with a function that stands in for one.
 
 use support::downstream;
 use support::drills::{AT_MOST_ONCE, Caller, Recipe, respond};

@@ -5,9 +5,9 @@
 //! 1. In `examples/recipes/`, write `NAME.rs`, and `stubs/NAME.rs`, which includes it and defines `call`. Add the name
 //!    to both lists in `examples/recipes/main.rs`. Quote the whole recipe as `rust,ignore` in `docs/recipes.md`,
 //!    `jobs.md` or `webhooks.md`.
-//! 2. In this directory, write `NAME.rs`, and declare it below. `support/downstream.rs` delays, fails and counts the
-//!    requests of its stubs. Its drills start from `SERVICE`, or from `AT_MOST_ONCE` if it must not repeat. Its traffic
-//!    needs some duplicates, or it fires `IdemDuplicatesZero`.
+//! 2. In this directory, write `NAME.rs`, and declare it below. `support::downstream` delays, fails and counts the
+//!    requests of its stubs. Its drills start from `support::drills::SERVICE`, unless it must not repeat, as in
+//!    `at_most_once.rs`. Its traffic needs some duplicates, or it fires `IdemDuplicatesZero`.
 //!
 //! Then run these commands. The last one needs `promtool`, and optimizes the slow drills.
 //!
