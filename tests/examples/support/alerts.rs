@@ -7,7 +7,6 @@ use idem::metrics::{COUNTED_SINCE_SECONDS, OLDEST_BLOCKED_SECONDS, OLDEST_UNRESO
 use serde_json::{Value, json};
 
 use crate::monitoring::{files, promtool};
-use crate::traffic::exporter::samples;
 
 /// A query for the alerts that have fired.
 pub const FIRED: &str = r#"last_over_time(ALERTS{alertstate="firing"}[1h])"#;
@@ -56,4 +55,9 @@ pub fn expect(query: &str, minute: u32, alerts: &[(&str, &str)]) -> Value {
     let labels = alerts.iter().map(|(alert, operation)| format!(r#"{{alertname="{alert}",operation="{operation}"}}"#));
     let samples: Vec<_> = labels.map(|labels| json!({"labels": labels, "value": 1})).collect();
     json!({"expr": format!("group by (alertname, operation) ({query})"), "eval_time": time, "exp_samples": samples})
+}
+
+/// Returns the series and values of a scrape.
+pub(crate) fn samples(scrape: &str) -> impl Iterator<Item = (&str, &str)> {
+    scrape.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.rsplit_once(' '))
 }

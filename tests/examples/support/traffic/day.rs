@@ -7,7 +7,8 @@ use idem::metrics::{ALL, MetricKind};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::sleep;
 
-use super::exporter::{Exporter, is_read, samples};
+use super::exporter::{Exporter, is_read};
+use crate::alerts::samples;
 
 pub const MINUTES: u32 = 24 * 60;
 pub const MINUTE: Duration = Duration::from_mins(1);

@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusRecorder};
 
+use crate::alerts::samples;
 use crate::monitoring::files;
 
 /// The counters that ordinary traffic increments, apart from those with an `outcome` or a `disposition`.
@@ -50,11 +51,6 @@ pub(super) fn is_read(name: &str) -> bool {
         words.filter(|word| word.starts_with("idem_")).map(str::to_owned).collect()
     });
     NAMES.iter().any(|read| read.starts_with(name))
-}
-
-/// Returns the series and values of a scrape.
-pub(crate) fn samples(scrape: &str) -> impl Iterator<Item = (&str, &str)> {
-    scrape.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.rsplit_once(' '))
 }
 
 impl Recorder for Exporter {
