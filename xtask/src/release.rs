@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::{conda, links, readme};
 
 /// The latest release, and its libraries.
-pub(crate) const BASELINE: &str = "2b3ffba4";
+pub(crate) const BASELINE: &str = "56e7b1d1";
 const LIBRARIES: [&str; 8] =
     ["idem-core", "idem-http", "idem-postgres", "idem-queue", "idem-redis", "idem-rs", "idem-sqlite", "idem-testing"];
 

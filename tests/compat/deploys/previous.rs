@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 use std::{env, fs};
 
 /// The commit of the previous release.
-const PREVIOUS: &str = "2b3ffba4";
+const PREVIOUS: &str = "56e7b1d1";
 
 /// The environment variable in which xtask names the broker features of the current build.
 const EXTRA_FEATURES: &str = "IDEM_EXTRA_FEATURES";
