@@ -3,6 +3,7 @@
 mod grades;
 mod server;
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
@@ -69,6 +70,8 @@ async fn examine(
     // At any level, a call that must not repeat waits for the replicas.
     let rejects_wait = server.lists_replica() && rejects_wait(topology, key).await;
     let hides_candidates = topology.sentinels().is_some() && topology.candidates().is_none();
+    let is_standalone = topology.sentinels().is_none() && !topology.is_cluster();
+    let bypasses_sentinels = is_standalone && has_sentinels(node).await?;
     let mut members = String::new();
     let replicas = if topology.is_cluster() {
         members.extend(query(&node.connection(Purpose::Calls).await?, &["CLUSTER", "NODES"]).await?.map(text));
@@ -88,7 +91,14 @@ async fn examine(
     }));
     let online = online.await.into_iter().flatten().collect();
     let address = node.address().filter(|_| topology.is_cluster());
-    Ok(Primary { address, server, replicas, online, trial, rejects_wait, hides_candidates })
+    Ok(Primary { address, server, replicas, online, trial, rejects_wait, hides_candidates, bypasses_sentinels })
+}
+
+/// Returns whether sentinels watch `node`. Each of them subscribes to a channel on which they announce themselves.
+async fn has_sentinels(node: &Node) -> Result<bool, RequestError> {
+    let reply = query(&node.connection(Purpose::Calls).await?, &["PUBSUB", "NUMSUB", "__sentinel__:hello"]).await?;
+    let counts = reply.and_then(|reply| redis::from_redis_value::<HashMap<String, u64>>(reply).ok());
+    Ok(counts.is_some_and(|counts| counts.values().any(|subscribers| *subscribers > 0)))
 }
 
 /// Returns whether the server of `key` denies or lacks `WAIT`.

@@ -45,6 +45,10 @@ pub enum ConfirmReply {
     NotYet,
     /// The record is missing or no longer holds the write.
     Changed,
+    /// The server has the write, but a replica that is down or slow does not, and the call starts without it. Only
+    /// [`Durability::Available`] gets this reply. Not public API.
+    #[doc(hidden)]
+    WithoutReplica,
     /// The server has the write, but one of its replicas may have been promoted. Only [`Durability::Available`] gets this
     /// reply. Not public API.
     #[doc(hidden)]

@@ -1,10 +1,10 @@
 //! Durability levels and preflight. `WAIT` differs between server versions, so the server matrix runs these too.
 
-mod available;
 mod failover;
 mod fallback;
 mod fsynced;
 mod preflight;
+mod replica_wait;
 mod replicated;
 mod rewrites;
 

@@ -13,9 +13,13 @@ const BRIEF_PAYMENT: Policy = PAYMENT.lease(Duration::from_secs(4));
 /// Returns sentinels that list `replicas` replicas of `primary`, and don't begin a failover by themselves.
 async fn monitors(primary: &RedisServer, replicas: usize) -> Monitors {
     let monitors = Monitors::of(primary);
+    until_listed(&monitors, replicas).await;
+    monitors
+}
+
+async fn until_listed(monitors: &Monitors, replicas: usize) {
     let lists_all = |sentinel| reply(sentinel, "INFO sentinel").contains(&format!("slaves={replicas},"));
     until(|| monitors.0.iter().all(lists_all)).await;
-    monitors
 }
 
 /// Lets the first sentinel promote `replica`, and freezes it before it can tell the others or demote `primary`.
@@ -57,6 +61,84 @@ async fn a_replica_that_is_stopped_or_frozen_fails_no_payment() {
         assert_eq!(started_without.await, 3);
         pay(&engine_on(monitors.store()), "in a new process").await;
     }
+}
+
+#[tokio::test]
+async fn a_new_process_counts_the_payments_that_start_without_any_listed_replica() {
+    let (primary, replica) = synced_pair().await;
+    let monitors = monitors(&primary, 1).await;
+    replica.kill().unwrap();
+    until_connected(&primary, 0).await;
+    assert_eq!(count_without_replica(async { pay(&engine_on(monitors.store()), "k").await }).await, 1);
+}
+
+#[tokio::test]
+async fn a_node_that_was_just_added_does_not_acknowledge_for_the_promoted_replica() {
+    let (primary, replica) = synced_pair().await;
+    let monitors = monitors(&primary, 1).await;
+    let engine = engine_on(monitors.store());
+    pay(&engine, "before").await;
+    let _added = replica_of(primary.port());
+    until_acknowledged(&primary, 2).await;
+    command(&replica, "REPLICAOF NO ONE");
+    until_connected(&primary, 1).await;
+    assert_did_not_start(run(&engine, BRIEF_PAYMENT, "k").await);
+}
+
+#[tokio::test]
+async fn no_payment_starts_after_a_promotion_that_follows_a_reset_of_the_sentinels() {
+    let (primary, replica) = synced_pair().await;
+    let monitors = monitors(&primary, 1).await;
+    let engine = engine_on(monitors.store());
+    pay(&engine, "before").await;
+    monitors.run("SENTINEL RESET main");
+    // This makes the store read their empty list.
+    engine.ready().await.unwrap();
+    command(&replica, "REPLICAOF NO ONE");
+    assert_did_not_start(run(&engine, BRIEF_PAYMENT, "k").await);
+}
+
+#[tokio::test]
+async fn no_payment_starts_after_the_promotion_of_a_server_that_has_no_second_replication_id() {
+    let (primary, replica) = (primary(), primary());
+    let ports = [&primary, &replica].map(|server| relay(server, &[("master_replid2", "something_else")]));
+    set(&replica, "replica-announce-port", &ports[1].to_string());
+    command(&replica, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
+    until_acknowledged(&primary, 1).await;
+    let monitors = Monitors::of(&primary);
+    monitors.run("SENTINEL REMOVE main");
+    monitors.run(&format!("SENTINEL MONITOR main 127.0.0.1 {} 9", ports[0]));
+    until_listed(&monitors, 1).await;
+    let engine = engine_on(monitors.store());
+    pay(&engine, "before").await;
+    command(&replica, "REPLICAOF NO ONE");
+    assert_did_not_start(run(&engine, BRIEF_PAYMENT, "k").await);
+}
+
+#[tokio::test]
+async fn a_replica_that_refuses_the_login_is_logged_and_may_have_been_promoted() {
+    let (primary, replica) = synced_pair().await;
+    let monitors = monitors(&primary, 1).await;
+    command(&primary, "ACL SETUSER app on >password ~* +@all");
+    let logged = count_logged("create the Redis user on every replica", async {
+        let engine = engine_on(RedisStore::from_sentinels(monitors.urls(), "redis://app:password@main").unwrap());
+        pay(&engine, "before").await;
+        disconnect(&replica, &primary).await;
+        assert_did_not_start(run(&engine, PAYMENT, "k").await);
+        pay_with_retries(&engine, "k").await;
+    });
+    assert_eq!(logged.await, 1);
+}
+
+#[tokio::test]
+async fn preflight_warns_if_sentinels_watch_a_server_that_is_reached_by_one_url() {
+    let (primary, _replica) = synced_pair().await;
+    let warns = async |engine: Engine| engine.preflight().await.unwrap().to_string().contains("from_sentinels");
+    assert!(!warns(engine_at(&primary.url())).await);
+    let monitors = monitors(&primary, 1).await;
+    until(|| stat(&primary, "pubsub_channels:") > 0).await;
+    assert!(warns(engine_at(&primary.url())).await);
+    assert!(!warns(engine_on(monitors.store())).await);
 }
 
 #[tokio::test]
@@ -150,7 +232,7 @@ async fn concurrent_payments_share_their_questions_but_none_relies_on_an_earlier
 }
 
 #[tokio::test]
-async fn with_sentinels_a_payment_reads_no_info_if_the_replicas_are_healthy_or_wait_is_denied() {
+async fn with_sentinels_a_payment_reads_info_only_with_its_wait() {
     let (primary, _replica) = synced_pair().await;
     // The sentinels keep listing a backup after it has ended.
     let backup = start_backup(&primary).await;
@@ -160,12 +242,13 @@ async fn with_sentinels_a_payment_reads_no_info_if_the_replicas_are_healthy_or_w
     for rule in ["+wait", "-wait"] {
         acl(&primary, rule);
         pay(&engine, rule).await;
-        let before = infos(&primary);
+        let others = || infos(&primary).saturating_sub(waits(&primary));
+        let before = others();
         for order in 0..100 {
             pay(&engine, &format!("{rule}-{order}")).await;
         }
         // The sentinels read it too, and so does a new connection for a trial.
-        assert!(infos(&primary) - before < 50, "{rule}: {}", infos(&primary) - before);
+        assert!(others() < before + 50, "{rule}: {} after {before}", others());
     }
 }
 

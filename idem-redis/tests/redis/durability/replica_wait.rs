@@ -5,6 +5,7 @@ mod failover;
 mod faults;
 mod followers;
 mod promotions;
+mod sequences;
 
 use std::cell::Cell;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -29,6 +30,12 @@ const PAYMENT: Policy = POLICY.at_most_once();
 /// Makes the first call of a payment.
 async fn pay(engine: &Engine, key: &str) {
     assert!(!run(engine, PAYMENT, key).await.expect(key).is_replayed());
+}
+
+/// Returns whether the claim of `key` has been withdrawn.
+fn is_withdrawn(server: &RedisServer, key: &str) -> bool {
+    let record = server.command(&["GET", &crate::callers::record_of(key)]).unwrap();
+    record.text().is_some_and(|record| record.starts_with("1R"))
 }
 
 /// Makes a payment as a client that honors `retry_after` would.
@@ -130,6 +137,14 @@ async fn synced_pair() -> (RedisServer, RedisServer) {
     let (primary, replica) = pair();
     until_acknowledged(&primary, 1).await;
     (primary, replica)
+}
+
+/// Like [`synced_pair`], with two replicas.
+async fn synced_trio() -> (RedisServer, [RedisServer; 2]) {
+    let primary = primary();
+    let replicas = [(); 2].map(|()| replica_of(primary.port()));
+    until_acknowledged(&primary, 2).await;
+    (primary, replicas)
 }
 
 async fn until_acknowledged(primary: &RedisServer, replicas: u8) {
@@ -292,7 +307,7 @@ async fn a_connection_for_waits_that_was_closed_while_idle_is_no_miss() {
         for order in 0..5 {
             pay(&engine, &order.to_string()).await;
             let clients = crate::servers::reply(&primary, "CLIENT LIST");
-            let waiting = clients.lines().find(|client| client.contains("cmd=wait")).expect("a connection for waits");
+            let waiting = clients.lines().find(|client| client.contains("cmd=info")).expect("a connection for waits");
             let id = waiting.strip_prefix("id=").and_then(|rest| rest.split(' ').next()).unwrap();
             primary.accepts(&["CLIENT", "KILL", "ID", id]).unwrap();
             sleep(Duration::from_millis(250)).await;

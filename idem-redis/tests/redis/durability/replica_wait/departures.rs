@@ -87,11 +87,7 @@ fn a_process_that_exits_while_its_calls_wait_leaves_no_key_blocked() {
             tokio::spawn(outer.run(async |_| step.run(async |_| -> Result<(), Error> { unreachable!() }).await));
         }
         // The steps claim again once a second, and hold their claims only for a moment.
-        let is_withdrawn = |key: &String| {
-            let record = primary.command(&["GET", &crate::callers::record_of(key)]).unwrap();
-            record.text().is_some_and(|record| record.starts_with("1R"))
-        };
-        until(|| keys.iter().all(is_withdrawn)).await;
+        until(|| keys.iter().all(|key| is_withdrawn(&primary, key))).await;
         (primary, replica)
     });
     drop(process);
