@@ -35,6 +35,8 @@ pub(crate) enum Step {
     Ui,
     /// The Redis store and Redis Streams on Redis 6.2, Redis 8.8 and Valkey 9.1, and the Postgres suites on Postgres 18
     Servers,
+    /// Rolling updates of Redis, under Sentinel and in a cluster, repeat no payment
+    Rollouts,
     /// The Redis store reconnects with `tls-native-tls` without stalling its runtime
     NativeTls,
     /// The tests on `RabbitMQ` 4 and Apache Kafka 4
@@ -101,6 +103,7 @@ pub(crate) const RELEASE: &[Step] = &[
     Step::Alerts,
     Step::Chaos,
     Step::Servers,
+    Step::Rollouts,
     Step::NativeTls,
     Step::Kafka,
     Step::Exits,
@@ -211,6 +214,7 @@ impl Step {
             }
             Self::Ui => check(&mut tests(&["--test", "ui"])?),
             Self::Servers => servers::check(),
+            Self::Rollouts => rollouts(),
             Self::NativeTls => native_tls(),
             Self::SerdeJson => serde_json(),
             Self::Alerts => alerts(),
@@ -246,6 +250,11 @@ fn alerts() -> Result<Outcome, Error> {
         return Ok(live);
     }
     check_some(&mut tests(&["--test", "monitoring", "--", "--ignored", "mixin::"])?)
+}
+
+/// Each rollout runs up to six servers, whose timeouts must not expire because of the others.
+fn rollouts() -> Result<Outcome, Error> {
+    check_some(&mut tests(&["--test", "store", "--", "--ignored", "--nocapture", "--test-threads=2", "rollouts::"])?)
 }
 
 /// This needs a build of its own, because redis-rs prefers rustls, which the full build enables.

@@ -44,15 +44,26 @@ impl Cluster {
         let all_known = format!("cluster_known_nodes:{}", masters + replicas);
         expect_within(FORMING_LIMIT, || cluster.nodes().all(|node| state(node).contains(&all_known)));
         for (at, replica) in cluster.replicas.iter().enumerate() {
-            let primary = cluster.masters[at % masters].command(&["CLUSTER", "MYID"])?.text().unwrap_or_default();
-            // This fails until the replica has learned that the other node is a primary.
-            expect_within(FORMING_LIMIT, || replica.accepts(&["CLUSTER", "REPLICATE", &primary]).is_ok());
+            replicate(replica, &cluster.masters[at % masters])?;
         }
         expect_within(FORMING_LIMIT, || cluster.nodes().all(is_ready));
         if replicas > 0 {
             cluster.await_replicas();
         }
         Ok(cluster)
+    }
+
+    /// Starts another node, and waits until it replicates `primary`.
+    ///
+    /// # Panics
+    ///
+    /// If that takes more than a minute.
+    pub fn start_replica(primary: &RedisServer) -> Result<RedisServer, Error> {
+        let replica = node(false)?;
+        replica.accepts(&["CLUSTER", "MEET", "127.0.0.1", &primary.port().to_string()])?;
+        replicate(&replica, primary)?;
+        expect_within(FORMING_LIMIT, || replica.is_in_sync());
+        Ok(replica)
     }
 
     /// Returns all nodes, the primaries first.
@@ -142,6 +153,13 @@ fn node(has_aof: bool) -> Result<RedisServer, Error> {
         .option("cluster-replica-validity-factor", "0")
         .option("repl-diskless-sync-delay", "0")
         .start()
+}
+
+fn replicate(replica: &RedisServer, primary: &RedisServer) -> Result<(), Error> {
+    let primary = id(primary)?;
+    // This fails until the replica has learned that the other node is a primary.
+    expect_within(FORMING_LIMIT, || replica.accepts(&["CLUSTER", "REPLICATE", &primary]).is_ok());
+    Ok(())
 }
 
 fn id(node: &RedisServer) -> Result<String, Error> {

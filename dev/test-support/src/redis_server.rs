@@ -265,6 +265,11 @@ impl RedisServer {
         self.relaunch(Readiness::Serving)
     }
 
+    /// Replaces the configuration file, which the next restart reads.
+    pub fn set_config_file(&self, text: &str) -> Result<(), Error> {
+        Ok(fs::write(self.dir().join(process::CONFIG_FILE), text)?)
+    }
+
     /// Like [`restart`](Self::restart), but returns as soon as the server replies, even with `LOADING`. To prolong that
     /// state, set `key-load-delay` and `loading-process-events-interval-bytes`. Also disable `rdbcompression`, because
     /// compressed data rarely fills that interval.

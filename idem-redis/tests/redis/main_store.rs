@@ -40,6 +40,7 @@ mod ready {
 }
 mod reconnects;
 mod retries;
+mod rollouts;
 mod round_trips {
     mod topologies;
 }
