@@ -40,7 +40,7 @@ pub(super) enum Addresses {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Order {
-    /// The roll also meets the next primary, so it fails over twice.
+    /// The roll also meets the next primary, so it fails over at least twice.
     PrimaryFirst,
     PrimaryLast,
 }
@@ -105,7 +105,11 @@ impl Nodes {
         self.primary =
             if self.topology == Topology::Cluster { self.fail_over_cluster(hook) } else { self.ask_sentinels(hook) };
         sleep(PROBE_INTERVAL);
-        self.service.retarget(self.servers[self.primary].port());
+        let port = self.servers[self.primary].port();
+        self.service.retarget(port);
+        // Sentinel needs the old primary to find the nodes that have only just joined it.
+        let has_finished = |sentinel| reply(sentinel, "INFO sentinel").contains(&format!("address=127.0.0.1:{port},"));
+        expect_within(LIMIT, || self.sentinels.iter().all(has_finished));
     }
 
     fn replicas(&self) -> impl Iterator<Item = (usize, &RedisServer)> {
@@ -128,11 +132,8 @@ impl Nodes {
             }
             is_accepted
         });
-        let is_named = |server: &RedisServer| {
-            let address = format!("address=127.0.0.1:{},", server.port());
-            self.sentinels.iter().all(|sentinel| reply(sentinel, "INFO sentinel").contains(&address))
-        };
-        let promoted = || self.replicas().find(|(_, replica)| is_named(replica)).map(|(index, _)| index);
+        let is_primary = |(_, server): &(usize, &RedisServer)| field(server, "role:") == "master";
+        let promoted = || self.replicas().find(is_primary).map(|(index, _)| index);
         expect_within(LIMIT, || promoted().is_some());
         promoted().unwrap()
     }
