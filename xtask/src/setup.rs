@@ -25,7 +25,7 @@ pub(crate) fn postgres() -> Result<PathBuf, Error> {
     or_from_conda(find_or_install("postgres", "postgresql", postgres::find), "postgresql=18")
 }
 
-/// The `prometheus` of this machine, installed first if need be; `promtool` comes with it.
+/// Finds or installs `prometheus`. conda-forge's lacks `promtool`, so with that one, the tests of the alerts are skipped.
 pub(crate) fn prometheus() -> Result<PathBuf, Error> {
     or_from_conda(find_or_install("prometheus", "prometheus", prometheus::find), "prometheus=2.34")
 }

@@ -1,28 +1,35 @@
-//! Runs `promtool`, which comes with Prometheus.
+//! Runs Prometheus's `promtool`.
 
 use std::fs;
 use std::io::Write as _;
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
-use test_support::{prometheus, skip};
+use test_support::{find_program, prometheus, skip};
 
 use super::files;
 
-/// Returns whether Prometheus is installed, and otherwise reports the test as skipped.
+/// Debian's Prometheus comes with promtool, but conda-forge's does not.
+fn find() -> Option<PathBuf> {
+    let beside_prometheus = prometheus::find().map(|program| program.with_file_name("promtool"));
+    beside_prometheus.filter(|program| program.exists()).or_else(|| find_program("promtool"))
+}
+
+/// Returns whether Prometheus and promtool are installed, and otherwise reports the test as skipped.
 pub(crate) fn is_installed() -> bool {
-    let is_installed = prometheus::find().is_some();
+    let is_installed = prometheus::find().is_some() && find().is_some();
     if !is_installed {
-        skip::missing("prometheus");
+        skip::missing("prometheus with promtool");
     }
     is_installed
 }
 
 /// Runs promtool in `dashboards/` with `input` on its standard input. An error contains its output.
 pub(crate) fn run(args: &[&str], input: &str) -> Result<(), String> {
-    let mut command = Command::new(prometheus::find().expect("Prometheus is installed").with_file_name("promtool"));
+    let mut command = Command::new(find().expect("promtool is installed"));
     command.args(args).current_dir(files::dir()).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = command.spawn().expect("promtool is beside prometheus");
+    let mut child = command.spawn().expect("promtool starts");
     child.stdin.take().expect("a pipe").write_all(input.as_bytes()).expect("promtool reads its input");
     let output = child.wait_with_output().expect("promtool exits");
     let report = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
