@@ -119,6 +119,8 @@ impl Config {
     pub(crate) fn protects(&self, method: &str, has_header: impl FnMut(&HeaderName) -> bool) -> bool {
         match (&self.methods, method) {
             (Some(methods), _) => methods.iter().any(|listed| listed == method),
+            // Svix can deliver by `PUT`, and the standard headers identify one message whatever its method.
+            (None, "PUT") if self.is_webhook && self.header.is_none() => self.headers().iter().any(has_header),
             // If the method is not compared, a `DELETE` with the key of a `POST` would get its response and never run.
             (None, "PUT" | "DELETE") => {
                 !self.is_webhook && self.comparison().covers_body() && self.headers().iter().any(has_header)

@@ -23,7 +23,8 @@ impl<N> IdempotencyLayer<N> {
     /// it.
     ///
     /// A [`webhook`](Self::webhook) and a layer with [`compare_nothing`](Self::compare_nothing) ignore `PUT` and
-    /// `DELETE` by default. They don't compare the method, so a `DELETE` with the key of a `POST` would never run.
+    /// `DELETE` by default. They don't compare the method, so a `DELETE` with the key of a `POST` would never run. A
+    /// webhook without a [`header`](Self::header) of your own does protect a `PUT` that has `webhook-id` or `svix-id`.
     #[must_use]
     pub fn methods(self, methods: impl IntoIterator<Item = Method>) -> Self {
         self.with(|config| config.methods = Some(methods.into_iter().collect()))

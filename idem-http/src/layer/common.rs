@@ -85,6 +85,7 @@ impl<N> IdempotencyLayer<N> {
     ///
     /// - The key is the `webhook-id` or `svix-id` header, and is required. For other senders, set
     ///   [`header`](Self::header).
+    /// - A `PUT` that has `webhook-id` or `svix-id` is protected too, unless you set `header` or `methods`.
     /// - Each path and query is a separate endpoint, which handles a message once.
     /// - The body is not compared, because senders change timestamps between deliveries. As with
     ///   [`compare_nothing`](Self::compare_nothing), a large one is streamed.

@@ -48,13 +48,32 @@ async fn a_list_of_methods_or_an_uncompared_method_leaves_them_unprotected() {
     let cases: [(Change, &str, [usize; 2]); 5] = [
         (|layer| layer.methods([Method::POST, Method::PATCH]), "idempotency-key", [2, 2]),
         (IdempotencyLayer::compare_nothing, "idempotency-key", [2, 2]),
-        (IdempotencyLayer::webhook, "webhook-id", [2, 2]),
-        (|layer| layer.webhook().compare_with(|_, _| Some(())), "webhook-id", [2, 2]),
+        (|layer| layer.webhook().methods([Method::POST]), "webhook-id", [2, 2]),
+        (|layer| layer.webhook().header(HeaderName::from_static("x-delivery")), "x-delivery", [2, 2]),
         (|layer| layer.compare_nothing().methods([Method::DELETE]).methods([Method::PUT]), "idempotency-key", [1, 2]),
     ];
     for (configure, header, expected) in cases {
         on_each(|layer| vec![configure(layer)], async |service, _| assert_eq!(runs(&service, header).await, expected))
             .await;
+    }
+}
+
+#[tokio::test]
+async fn a_webhook_runs_a_put_once_if_it_has_a_standard_header_and_serves_an_ordinary_one() {
+    let cases: [(Change, &str); 3] = [
+        (IdempotencyLayer::webhook, "webhook-id"),
+        (IdempotencyLayer::webhook, "svix-id"),
+        (|layer| layer.webhook().compare_with(|_, _| Some(())), "webhook-id"),
+    ];
+    for (configure, header) in cases {
+        on_each(
+            |layer| vec![configure(layer)],
+            async |service, _| {
+                assert_eq!(runs(&service, header).await, [1, 2]);
+                assert_eq!(runs(&service, "idempotency-key").await, [2, 2]);
+            },
+        )
+        .await;
     }
 }
 
