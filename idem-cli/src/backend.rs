@@ -104,6 +104,7 @@ impl Connection {
         let url = self.url.as_deref().map(str::trim).filter(|url| !url.is_empty());
         let url = url.ok_or_else(|| Exit::Usage.because("no store given: pass --url or set IDEM_URL"))?;
         let mut postgres = None;
+        let mut sqlite = None;
         let mut assumes_prefix = false;
         let (builder, location, warnings) = if url.starts_with("postgres://") || url.starts_with("postgresql://") {
             let pool = self.postgres(url)?;
@@ -112,6 +113,9 @@ impl Connection {
             postgres = Some(pool.connect_options());
             (Engine::builder(store), location, Vec::new())
         } else if let Some(path) = url.strip_prefix("sqlite:") {
+            // sqlx and most other tools write sqlite://PATH.
+            let path = path.strip_prefix("//").unwrap_or(path);
+            sqlite = Some(PathBuf::from(path));
             (Engine::builder(self.sqlite(path)?), url.to_owned(), Vec::new())
         } else if !url.contains(":/") {
             return Err(
@@ -127,15 +131,13 @@ impl Connection {
         // Input is limited when it is read.
         let builder = builder.policy(Policy::new().max_result(usize::MAX)).store_timeout(self.timeout);
         let engine = builder.build().map_err(|error| Error::usage("--timeout", error))?;
-        Ok(Backend { engine, location, warnings, postgres, assumes_prefix })
+        Ok(Backend { engine, location, warnings, postgres, sqlite, timeout: self.timeout, assumes_prefix })
     }
 
     fn sqlite(&self, path: &str) -> Result<SqliteStore, Error> {
         if self.redis != RedisOptions::default() {
             return Err(Exit::Usage.because(ONLY_REDIS));
         }
-        // sqlx and most other tools write sqlite://PATH.
-        let path = path.strip_prefix("//").unwrap_or(path);
         if path.contains('?') && !Path::new(path).exists() {
             return Err(Exit::Usage.because("--url: sqlite:PATH takes no parameters"));
         }
@@ -283,6 +285,10 @@ pub(crate) struct Backend {
     pub(crate) warnings: Vec<&'static str>,
     /// How to connect, if the store is Postgres.
     pub(crate) postgres: Option<Arc<PgConnectOptions>>,
+    /// The file, if the store is SQLite.
+    pub(crate) sqlite: Option<PathBuf>,
+    /// The time limit for each request.
+    pub(crate) timeout: Duration,
     /// Whether the store is Redis, and the operator has not named a prefix.
     pub(crate) assumes_prefix: bool,
 }

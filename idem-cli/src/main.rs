@@ -9,6 +9,7 @@ mod downstream;
 mod durability;
 mod entries;
 mod error;
+mod expired;
 mod id;
 mod input;
 mod json;

@@ -120,6 +120,18 @@ impl SqliteStore {
         start().map_err(|error: SqliteError| error.context(format_args!("cannot open {}", describe(path))))
     }
 
+    /// Deletes every expired record in short transactions, and returns how many there were. For the `idem` command, and
+    /// not public API.
+    #[doc(hidden)]
+    #[expect(clippy::redundant_closure_for_method_calls, reason = "`Table::sweep_batch` is tied to one lifetime")]
+    pub async fn delete_expired(&self) -> Result<usize, StoreError> {
+        let mut count = 0;
+        while let deleted @ 1.. = self.worker.run(|table| table.sweep_batch()).await? {
+            count += deleted;
+        }
+        Ok(count)
+    }
+
     /// Applies the protocol step `decide` to the record of `identity`.
     async fn update<Q: Clone + Send + 'static, R: Send + 'static>(
         &self,

@@ -126,11 +126,13 @@ impl<'a> Table<'a> {
         Ok(Ok(reply))
     }
 
-    /// Deletes the `count` oldest expired records, and any that were put off. Later writes can reuse their pages.
+    /// Deletes the `count` oldest expired records, and any that were put off, and returns how many that was.
+    /// Later writes can reuse their pages.
     ///
     /// Deleting a record takes as long as writing it, so a transaction puts off the rest once it has freed `MAX_BYTES`
     /// more than it can have used. Either way, the file does not grow while records expire as fast as they arrive.
-    fn sweep(&mut self, count: usize, now: i64) -> Result<(), SqliteError> {
+    fn sweep(&mut self, count: usize, now: i64) -> Result<usize, SqliteError> {
+        let mut deleted = 0;
         self.sweep_debt = (self.sweep_debt + count).min(MAX_SWEEP_DEBT);
         while self.sweep_debt > 0 && self.swept_bytes < self.bytes + MAX_BYTES {
             let expired = self.find(FIND_EXPIRED, [now], |row| Ok((row.get::<_, i64>(0)?, row.get::<_, u32>(1)?)))?;
@@ -141,8 +143,14 @@ impl<'a> Table<'a> {
             self.sweep_debt -= 1;
             self.swept_bytes += bytes as usize;
             self.write(DELETE, [id], now)?;
+            deleted += 1;
         }
-        Ok(())
+        Ok(deleted)
+    }
+
+    /// Deletes a batch of expired records, and returns its size.
+    pub(crate) fn sweep_batch(&mut self) -> Result<usize, SqliteError> {
+        self.sweep(MAX_SWEEP_DEBT, now())
     }
 
     pub(crate) fn page(&mut self, request: &List) -> Result<Page, SqliteError> {

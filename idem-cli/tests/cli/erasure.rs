@@ -266,3 +266,52 @@ async fn a_webhook_is_forgotten_by_its_id_at_one_endpoint() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn the_recipe_deletes_expired_results_from_postgres_with_the_documented_grants() {
+    let Some(server) = postgres() else { return };
+    let engine = connect(&server.url());
+    ship(&engine, "ship", "other", "kept").await.unwrap();
+    let grants = include_str!("../../../docs/postgres.md").lines().filter(|line| line.contains("idem_records TO app"));
+    server.psql(&format!("CREATE ROLE app LOGIN; {}", grants.collect::<String>())).unwrap();
+    let shell = Shell::new(format!("{}?user=app", server.url()));
+    let add_expired = "INSERT INTO idem_records (identity, record, expires_at)
+        SELECT 'ship:acme:' || n, record, now() - interval '1s' FROM idem_records, generate_series(1, 2500) AS n";
+    server.psql(add_expired).unwrap();
+    assert_deletes_expired(&shell, 2500, || server.psql("SELECT count(*) FROM idem_records").unwrap().parse().unwrap());
+}
+
+#[tokio::test]
+async fn the_recipe_deletes_expired_results_from_sqlite() {
+    let dir = tempfile::TempDir::new().unwrap();
+    let path = dir.path().join("idem.db");
+    let shell = Shell::new(format!("sqlite://{}", path.display()));
+    ship(&connect(&format!("sqlite:{}", path.display())), "ship", "other", "kept").await.unwrap();
+    let file = rusqlite::Connection::open(&path).unwrap();
+    let add_expired = "WITH RECURSIVE numbers (n) AS (SELECT 1 UNION SELECT n + 1 FROM numbers WHERE n < 2500)
+        INSERT INTO idem_records (identity, record, expires_at) SELECT 'ship:acme:' || n, record, 1 FROM idem_records, numbers";
+    file.execute(add_expired, []).unwrap();
+    assert_deletes_expired(&shell, 2500, || {
+        file.query_row("SELECT count(*) FROM idem_records", [], |row| row.get(0)).unwrap()
+    });
+}
+
+/// The store has `expired` records, and one of another customer that has not expired.
+fn assert_deletes_expired(shell: &Shell, expired: u32, rows: impl Fn() -> u32) {
+    shell.exits(0, &recipe().replace("--yes", "--dry-run"));
+    shell.exits(0, &recipe().replace("--erase", "--run-again"));
+    assert_eq!(rows(), expired + 1);
+    shell.prints(0, recipe(), &format!("Also deleted {expired} records that had expired."));
+    assert_eq!(rows(), 1);
+}
+
+#[tokio::test]
+async fn a_result_that_expires_after_it_was_listed_is_deleted_too() {
+    let Some(server) = postgres() else { return };
+    let shell = Shell::new(server.url());
+    ship(&connect(&server.url()), "ship", "acme", "a").await.unwrap();
+    shell.exits(0, "idem ls --json > listed");
+    shell.write("listed", shell.read("listed").replace('}', r#","erase":true}"#));
+    server.psql("UPDATE idem_records SET expires_at = now()").unwrap();
+    shell.prints(4, "idem resolve --from listed --yes", "Also deleted 1 record that had expired.");
+}

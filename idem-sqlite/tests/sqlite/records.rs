@@ -141,7 +141,7 @@ async fn an_erased_result_is_not_left_in_the_file() {
 }
 
 #[tokio::test]
-async fn the_manuals_statement_erases_only_expired_results() {
+async fn a_sweep_erases_only_expired_results() {
     let db = Db::new();
     let engine = db.engine();
     for order in ["secret", "kept"] {
@@ -150,7 +150,7 @@ async fn the_manuals_statement_erases_only_expired_results() {
     db.run("PRAGMA secure_delete = ON; UPDATE idem_records SET expires_at = expires_at - 86402000 WHERE id = 1");
     let has_secret = || db.bytes().windows(6).any(|bytes| bytes == b"secret");
     assert!(has_secret());
-    db.run(include_str!("../../../docs/sqlite.md").split('"').find(|text| text.contains("DELETE FROM")).unwrap());
+    db.store().delete_expired().await.unwrap();
     assert!(!has_secret());
     assert!(replays(&engine, "kept").await);
 }
