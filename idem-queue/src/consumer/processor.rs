@@ -102,6 +102,12 @@ impl<S: Source, E> Processor<'_, S, E> {
             Work::Decide(verdict) => Err(verdict),
             Work::Await(handling) => {
                 let _running = self.oldest.register(Instant::now());
+                let handling = if delivery.may_have_been_handled() {
+                    // Boxed, because the future of every delivery would otherwise have room for the handler twice.
+                    Box::pin(idem_core::redelivered(handling)).right_future()
+                } else {
+                    handling.left_future()
+                };
                 let deciding = handling.map(|result| {
                     let error = result.as_ref().err().map(HandlerError::as_error);
                     let min_delay = self.rules.requested_delay(&result);

@@ -162,7 +162,8 @@ impl Partitions {
         let is_watched = partition.handover.is_some() || partition.watch_until.is_none_or(|until| now < until);
         let receipt =
             Receipt { partition: id, offset, record, opens_assignment, is_watched, sequence: self.last_sequence };
-        Some(Delivery::new(receipt.record.message(), partition.history, receipt))
+        let may_be_redelivery = receipt.record.is_redriven();
+        Some(Delivery { may_be_redelivery, ..Delivery::new(receipt.record.message(), partition.history, receipt) })
     }
 
     /// Starts to watch a delivery, given the previous owner's checkpoint if one was just read.

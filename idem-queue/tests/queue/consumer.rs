@@ -3,6 +3,7 @@
 mod crashes;
 mod pauses;
 mod properties;
+mod redeliveries;
 mod rules;
 mod shutdowns;
 

@@ -7,6 +7,7 @@ mod consumer;
 mod kafka;
 #[cfg(all(feature = "lapin", feature = "outbox", feature = "rdkafka", feature = "redis-streams"))]
 mod lasting;
+mod late;
 #[cfg(any(feature = "lapin", feature = "rdkafka", feature = "redis-streams"))]
 mod log;
 mod manual;

@@ -19,8 +19,9 @@ use test_support::{Proxy, RedisServer};
 use tokio::time::{Instant, sleep};
 
 pub(crate) use self::redrives::{
-    a_message_keeps_its_age_through_redrives, a_redrive_leaves_old_dead_letters,
-    a_redrive_leaves_the_messages_that_have_run, retries_and_outages_count_toward_the_age,
+    a_late_redrive_blocks_an_expired_charge_but_a_new_message_reuses_its_key, a_message_keeps_its_age_through_redrives,
+    a_redrive_leaves_old_dead_letters, a_redrive_leaves_the_messages_that_have_run,
+    retries_and_outages_count_toward_the_age,
 };
 pub(crate) use self::shutdowns::deploys_that_cancel_a_handler_add_no_crash_and_no_failure;
 #[cfg(any(feature = "lapin", feature = "redis-streams"))]
@@ -66,6 +67,7 @@ macro_rules! shared_tests {
             a_redrive_leaves_the_messages_that_have_run,
             a_redrive_leaves_old_dead_letters,
             a_message_keeps_its_age_through_redrives,
+            a_late_redrive_blocks_an_expired_charge_but_a_new_message_reuses_its_key,
             retries_and_outages_count_toward_the_age,
             a_store_outage_dead_letters_nothing,
             terminal_results_run_once_and_hold_up_nothing,
