@@ -304,7 +304,7 @@ impl From<Error> for Problem {
         // This conversion is for errors of annotated functions, whose key can come from any part of the request.
         // Replace the layer's texts, which refer to the `Idempotency-Key` header.
         let kind = error.kind();
-        let lacks_key = error.source().and_then(|source| source.downcast_ref()) == Some(&InvalidKey::Missing);
+        let lacks_key = error.source().is_some_and(<dyn StdError>::is::<InvalidKey>);
         let problem = Self::from_layer_error(error);
         let (title, detail) = match kind {
             // The function may be a step whose arguments the service has computed, even if no other call encloses it.

@@ -25,6 +25,7 @@ pub(crate) fn names(operation: &Operation) -> Option<TokenStream> {
         .arguments
         .iter()
         .filter(|argument| argument.is_fingerprinted || words.mentions(&argument.binding.ident))
+        .filter(|argument| !(argument.is_key && argument.binding.is_scalar))
         .partition(|argument| argument.is_key);
     let arguments = plain.into_iter().chain(keys).map(|Argument { binding, is_key, .. }| {
         let name = if *is_key { fields_of_key(&binding.ident) } else { format!("`{}`", binding.ident) };
@@ -37,7 +38,7 @@ pub(crate) fn names(operation: &Operation) -> Option<TokenStream> {
     (!names.is_empty()).then(|| quote_spanned!(Span::mixed_site()=> .compares(&[#(#names),*])))
 }
 
-/// The attribute cannot see whether the key's type has such fields.
+/// The attribute cannot see whether a key of the user's own type has such fields.
 fn fields_of_key(name: impl Display) -> String {
     format!("the non-key fields of `{name}` if it has any")
 }

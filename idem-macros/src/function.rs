@@ -165,6 +165,7 @@ impl Function {
                 binding.expects.clone_from(&expects);
                 binding.attrs.clone_from(&attrs);
                 binding.is_shared = matches!(*arg.pat, Pat::Ident(_)) && is_shared(&arg.ty);
+                binding.is_scalar = matches!(*arg.pat, Pat::Ident(_)) && is_scalar(&arg.ty);
                 binding.is_mutable = !matches!(*arg.pat, Pat::Reference(_)) && is_mutable(&arg.ty);
             }
         }
@@ -185,6 +186,8 @@ pub(crate) struct Binding {
     pub(crate) is_mutable: bool,
     /// Whether the argument is a `&T`.
     pub(crate) is_shared: bool,
+    /// Whether the argument is a primitive or a string, or a reference to one.
+    pub(crate) is_scalar: bool,
 }
 
 fn bind(pat: &mut Pat, bindings: &mut Vec<Binding>) {
@@ -200,6 +203,7 @@ fn bind(pat: &mut Pat, bindings: &mut Vec<Binding>) {
                     expects: Vec::new(),
                     is_mutable: false,
                     is_shared: false,
+                    is_scalar: false,
                 });
             }
             if pat.by_ref.is_none() {
@@ -244,6 +248,20 @@ fn is_shared(ty: &Type) -> bool {
         Type::Reference(reference) => reference.mutability.is_none(),
         Type::Paren(paren) => is_shared(&paren.elem),
         Type::Group(group) => is_shared(&group.elem),
+        _ => false,
+    }
+}
+
+fn is_scalar(ty: &Type) -> bool {
+    const NAMES: [&str; 16] = [
+        "str", "String", "char", "bool", "u8", "u16", "u32", "u64", "u128", "usize", "i8", "i16", "i32", "i64", "i128",
+        "isize",
+    ];
+    match ty {
+        Type::Reference(reference) => is_scalar(&reference.elem),
+        Type::Paren(paren) => is_scalar(&paren.elem),
+        Type::Group(group) => is_scalar(&group.elem),
+        Type::Path(path) => NAMES.iter().any(|name| path.path.is_ident(name)),
         _ => false,
     }
 }

@@ -166,7 +166,8 @@ async fn an_invalid_header_does_not_reach_the_handler_and_a_missing_one_is_named
     for header in ["a,b", "", &"a".repeat(256)] {
         call(&app, Request::post("/").header("idempotency-key", header), "").await.assert_problem(400, "invalid_key");
     }
-    for error in [text(None).await.unwrap_err(), scoped("acme", &missing()).await.unwrap_err()] {
+    for error in [text(None).await, scoped("acme", &missing()).await, scoped("acme", &key(" ")).await] {
+        let error = error.unwrap_err();
         assert!(Problem::from(error).detail().starts_with("Send the Idempotency-Key header"));
     }
     assert!(Problem::from(scoped(" ", &key("1")).await.unwrap_err()).detail().starts_with("Authenticate"));

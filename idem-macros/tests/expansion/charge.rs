@@ -8,9 +8,7 @@ async fn charge(
                 ::core::concat!(::core::module_path!(), "::charge"),
             )
             .unnamed(|| ())
-            .compares(
-                &["`amount_cents`", "the non-key fields of `order_id` if it has any"],
-            );
+            .compares(&["`amount_cents`"]);
         &SITE
     };
     let returns = ::idem::__private::returns::<Result<Receipt, ChargeError>>();

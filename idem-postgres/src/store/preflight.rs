@@ -76,8 +76,9 @@ pub(super) async fn check(connections: &Connections) -> Result<Preflight, StoreE
     } else {
         preflight.report(
             Fault::Failover,
-            Loses,
-            "commits wait for no standby; connect one first, and then put its `application_name` in \
+            Unknown,
+            "commits wait for no standby, so a failover can lose them unless your service replicates its storage, as \
+             Aurora does; otherwise connect a standby first, and then put its `application_name` in \
              `synchronous_standby_names`, with `synchronous_commit = on`; every commit on the server then waits for it, \
              and hangs while it is down",
         );

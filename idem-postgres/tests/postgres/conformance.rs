@@ -119,7 +119,7 @@ async fn a_role_that_may_not_execute_idem_swap_works_with_one_warning_that_names
 async fn preflight_grades_settings_and_unlogged_tables() {
     let safe = ["fsync=on", "synchronous_standby_names=standby"];
     for (settings, expected) in
-        [(&safe[..], [Survives, Survives, Survives, Unknown]), (&["fsync=off"], [Survives, Survives, Loses, Loses])]
+        [(&safe[..], [Survives, Survives, Survives, Unknown]), (&["fsync=off"], [Survives, Survives, Loses, Unknown])]
     {
         let Some(server) = Postgres::start_or_skip(settings) else { return };
         let options: PgConnectOptions = server.url().parse().unwrap();

@@ -124,8 +124,10 @@ fn assert_lacks(result: Result<u32, Error>, caller: &str, field: &str) {
     assert_eq!(error.kind(), ErrorKind::Config, "{message}");
     assert!(message.contains(&format!("its caller `{caller}`")), "{message}");
     assert!(message.contains(&format!("`{field}` tells the calls of this step apart")), "{message}");
-    let rest = message.split_once("to the caller's scope").and_then(|(_, rest)| rest.split_once("`fingerprint`"));
-    assert!(rest.is_some_and(|(_, rest)| rest.contains(&format!("`skip({field})`"))), "{message}");
+    // The first cure that a reader obeys must not hide a deployed caller's records.
+    let skip = format!("`skip({field})`");
+    let order = [&*skip, "retries again", "to the caller's scope", "`fingerprint`"].map(|text| message.find(text));
+    assert!(order[0].is_some() && order.is_sorted(), "{message}");
 }
 
 #[tokio::test]

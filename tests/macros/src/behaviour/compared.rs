@@ -77,3 +77,15 @@ async fn a_mismatch_has_no_list_if_there_are_no_names() {
     assert_eq!(names(call(2).run(async |_| Ok(0)).await), None);
     assert_eq!(names(nothing(1).await), None);
 }
+
+#[tokio::test]
+async fn a_mismatch_does_not_name_a_key_that_is_a_primitive_or_a_string() {
+    #[idempotent(name = "scalar", key = (shop, order, line))]
+    async fn scalar(shop: String, order: &str, line: u32, cents: u8) -> Result<u8, Error> {
+        Ok(cents)
+    }
+
+    idem::test_engine!();
+    scalar(String::new(), "a", 1, 1).await.unwrap();
+    assert_eq!(names(scalar(String::new(), "a", 1, 2).await).unwrap(), "`cents`");
+}
