@@ -45,7 +45,7 @@ page!(sqlite, "sqlite.md", features: ["sqlite-bundled"]);
 page!(steps, "steps.md");
 page!(payments, "payments.md");
 page!(jobs, "jobs.md");
-page!(recipes, "recipes.md");
+page!(recipes, "recipes.md", features: ["messagepack"]);
 
 // Running a service
 page!(testing, "testing.md", features: ["axum", "postgres", "testing"]);

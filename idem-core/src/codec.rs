@@ -1,7 +1,7 @@
 //! Encodes results for the store, and decodes them for replay.
 //!
 //! A duplicate should receive the same value as the first call. Encoding therefore rejects values that the format
-//! cannot represent (see [`EncodeError`]), and `Codec::round_trip` decodes the payload and compares the result with the
+//! cannot represent (see [`EncodeError`]), and `Codec::verify` decodes the payload and compares the result with the
 //! original before it is stored.
 
 mod checksum;
@@ -12,6 +12,7 @@ mod difference;
 mod faithful;
 mod fraction;
 mod json;
+mod limit;
 #[cfg(feature = "messagepack")]
 mod messagepack;
 
@@ -19,6 +20,8 @@ use std::fmt;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+
+pub use self::limit::SizeLimit;
 
 /// The serialization format of a stored result.
 ///
@@ -35,7 +38,7 @@ use serde::de::DeserializeOwned;
 ///
 /// idem decodes each result before storing it, and does not store:
 ///
-/// - a result that is larger than [`max_result`](crate::Policy::max_result), or that fails to deserialize;
+/// - a result that does not fit in [`max_result`](crate::Policy::max_result), or that fails to deserialize;
 /// - a result that is [nested too deeply](EncodeError::TooDeep);
 /// - `Some(None)` and similar values, which would be replayed as `None`;
 /// - with JSON, a value that contains NaN, infinity, a map with compound keys, or a `u128` inside an internally tagged
@@ -58,6 +61,7 @@ use serde::de::DeserializeOwned;
 /// |---|---|
 /// | A `#[serde(skip_deserializing)]` field, such as the `id` of a SeaORM model | Return a type that deserializes the field |
 /// | An untagged enum in which an earlier variant also fits | Tag the enum, or list the variant with more fields first |
+/// | An untagged enum with variants for both bytes and text, which can each be read as the other | Tag the enum |
 /// | An optional field with different names for serializing and deserializing | Add the serialized name as an `alias` |
 /// | A prost message that contains a map and is encoded as Base64 | Generate it with `btree_map` |
 ///
@@ -113,8 +117,8 @@ pub enum Codec {
     /// Raw bytes, used automatically by types with their own encoding, such as HTTP responses. Do not select it as an
     /// engine's codec, because it cannot encode serde types.
     Bytes,
-    /// The payload of another codec, compressed with zstd by [`Policy::compress_above`](crate::Policy::compress_above).
-    /// As an engine's codec, it stores every result as compressed JSON, even if that is larger.
+    /// The payload of another codec, compressed with zstd because it exceeded [`max_result`](crate::Policy::max_result) or
+    /// [`compress_above`](crate::Policy::compress_above). As an engine's codec, it stores every result as compressed JSON, even if that is larger.
     #[cfg(feature = "compression")]
     Compressed,
 }
@@ -168,8 +172,8 @@ impl Codec {
             #[cfg(feature = "compression")]
             Self::Compressed => {
                 let max = max.min(compressed::LIMIT);
-                let packed = compressed::pack(Self::Json.letter(), &json::encode(value, max)?);
-                packed.filter(|packed| packed.len() <= max).ok_or(EncodeError::TooLarge { max })
+                compressed::pack(Self::Json.letter(), &json::encode(value, max)?, max)
+                    .ok_or(EncodeError::TooLarge { max })
             }
         }
     }
@@ -198,23 +202,48 @@ impl Codec {
     where
         T: Serialize + DeserializeOwned,
     {
-        self.round_trip(value, usize::MAX).map(|(_, replayed)| replayed)
+        self.verify(value, &self.encode(value, usize::MAX)?)
     }
 
-    /// Encodes a value and decodes it once, so that an unreadable or lossy payload is never stored. Returns the payload
-    /// and the decoded value.
+    /// Encodes a result, and compresses it if it exceeds `limit`. Returns the codec and the payload to store.
     ///
-    /// # Errors
-    ///
-    /// See [`EncodeError`].
-    pub(crate) fn round_trip<T>(self, value: &T, max: usize) -> Result<(Vec<u8>, T), EncodeError>
+    /// Only a result that fits is verified, because that takes the most time.
+    pub(crate) fn encode_result<T>(self, value: &T, limit: SizeLimit) -> Result<(Self, Vec<u8>), EncodeError>
     where
         T: Serialize + DeserializeOwned,
     {
-        let payload = self.encode(value, max)?;
-        let replayed = self.decode_checked(&payload).map_err(EncodeError::Unreadable)?;
+        let format = self.format();
+        let payload = format.encode(value, limit.encoded());
+        let payload =
+            payload.map_err(|error| if let EncodeError::TooLarge { .. } = error { limit.exceeded() } else { error })?;
+        #[cfg(feature = "compression")]
+        let packed = if self == Self::Compressed || payload.len() > limit.stored() {
+            Some(compressed::pack(format.letter(), &payload, limit.stored()).ok_or(limit.exceeded())?)
+        } else {
+            None
+        };
+        format.verify(value, &payload)?;
+        #[cfg(feature = "compression")]
+        if let Some(packed) = packed {
+            return Ok((Self::Compressed, packed));
+        }
+        Ok((self, payload))
+    }
+
+    /// Returns the codec that this one applies before any compression.
+    fn format(self) -> Self {
+        match self {
+            #[cfg(feature = "compression")]
+            Self::Compressed => Self::Json,
+            format => format,
+        }
+    }
+
+    /// Decodes the `payload` of `value` once, so that an unreadable or lossy one is never stored.
+    fn verify<T: Serialize + DeserializeOwned>(self, value: &T, payload: &[u8]) -> Result<T, EncodeError> {
+        let replayed = self.decode_checked(payload).map_err(EncodeError::Unreadable)?;
         difference::require_equal(value, &replayed)?;
-        Ok((payload, replayed))
+        Ok(replayed)
     }
 
     /// Decodes a payload.
@@ -279,7 +308,11 @@ pub enum EncodeError {
     #[error("JSON map keys must serialize as strings")]
     KeyNotText,
     /// The payload is larger than allowed.
-    #[error("the payload is larger than {max} bytes; raise `max_result`, unless that is the store's own limit")]
+    #[error(
+        "the result does not fit in {max} bytes; a function can return binary data as `Bytes` with `Codec::MessagePack` \
+         once every process has that feature, and anything larger belongs in an object store; see \"A large result\" in \
+         the manual's recipes"
+    )]
     TooLarge {
         /// The largest payload allowed.
         max: usize,

@@ -6,7 +6,7 @@
 use std::fmt;
 use std::marker::PhantomData;
 
-use crate::codec::{Codec, DecodeError, EncodeError};
+use crate::codec::{Codec, DecodeError, EncodeError, SizeLimit};
 use crate::error::Error;
 use crate::outcome::{Answered, Encoded, Keepable};
 use crate::protocol::GivenUp;
@@ -113,7 +113,7 @@ pub struct Errors<E> {
 /// The `keep` predicates, with the functions that encode and decode the errors that they select.
 struct Keep<E> {
     which: Predicates<E>,
-    encode: fn(&E, Codec, usize) -> Encoded,
+    encode: fn(&E, Codec, SizeLimit) -> Encoded,
     decode: fn(Codec, &[u8]) -> Result<E, DecodeError>,
 }
 
@@ -208,19 +208,19 @@ impl<E> Errors<E> {
     }
 
     /// Decides how the attempt that returned `reply` ends, and encodes any result to store.
-    fn judge<T: Keepable>(&self, reply: Result<&T, &E>, codec: Codec, max: usize) -> Verdict {
+    fn judge<T: Keepable>(&self, reply: Result<&T, &E>, codec: Codec, limit: SizeLimit) -> Verdict {
         match reply {
-            Ok(value) => Verdict::Finished(Ending::Completed, value.encode(codec, max)),
-            Err(error) => self.verdict(error, codec, max),
+            Ok(value) => Verdict::Finished(Ending::Completed, value.encode(codec, limit)),
+            Err(error) => self.verdict(error, codec, limit),
         }
     }
 
-    fn verdict(&self, error: &E, codec: Codec, max: usize) -> Verdict {
+    fn verdict(&self, error: &E, codec: Codec, limit: SizeLimit) -> Verdict {
         if self.unknown.selects(error) {
             return Verdict::GivenUp(GivenUp::Unknown);
         }
         if let Some(keep) = self.keep.as_ref().filter(|keep| keep.which.selects(error)) {
-            match (keep.encode)(error, codec, max) {
+            match (keep.encode)(error, codec, limit) {
                 // A `#[serde(skip)]` variant, such as one that wraps idem's own error, fails to serialize and is not
                 // stored.
                 Err(EncodeError::Serialize) => {}
@@ -256,7 +256,7 @@ pub struct Returns<R, E> {
 }
 
 /// See [`Returns::verdict`].
-type Judge<R, E> = fn(&Errors<E>, &R, Codec, usize) -> Verdict;
+type Judge<R, E> = fn(&Errors<E>, &R, Codec, SizeLimit) -> Verdict;
 
 /// Creates the `Returns` for `R`. No other function that the attribute's expansion calls has the bound `R: Reply`, so
 /// the compiler reports an unsuitable return type once instead of once per function.
@@ -265,7 +265,7 @@ pub const fn returns<R: Reply>() -> Returns<R, R::Error> {
     Returns {
         map_err: R::Error::carry,
         answered: |reply, answered| R::from_result(reply.into_result().map(|value| value.answered(answered))),
-        judge: |errors, reply, codec, max| errors.judge(reply.as_result(), codec, max),
+        judge: |errors, reply, codec, limit| errors.judge(reply.as_result(), codec, limit),
         decode: |codec, payload| R::Value::decode(codec, payload).map(|value| R::from_result(Ok(value))),
         from_error: |error| R::from_result(Err(error)),
         is_error: |reply| reply.as_result().is_err(),
@@ -280,7 +280,7 @@ pub const fn returns_mapped<T: Keepable, E>(map_err: fn(Error) -> E) -> Returns<
     Returns {
         map_err,
         answered: |reply, answered| reply.map(|value| value.answered(answered)),
-        judge: |errors, reply, codec, max| errors.judge(reply.as_ref(), codec, max),
+        judge: |errors, reply, codec, limit| errors.judge(reply.as_ref(), codec, limit),
         decode: |codec, payload| T::decode(codec, payload).map(Ok),
         from_error: Err,
         is_error: Result::is_err,
@@ -307,15 +307,15 @@ impl<R, E> Returns<R, E> {
     }
 
     /// Decides how the attempt that returned `reply` ends, and encodes any result to store.
-    pub(crate) fn verdict(&self, reply: &R, codec: Codec, max: usize) -> Verdict {
-        (self.judge)(&self.errors, reply, codec, max)
+    pub(crate) fn verdict(&self, reply: &R, codec: Codec, limit: SizeLimit) -> Verdict {
+        (self.judge)(&self.errors, reply, codec, limit)
     }
 
     /// Encodes a value that [`read`](Self::read) has returned as JSON. Like a replay, this ignores the predicates.
     #[cfg(feature = "testing")]
     pub(crate) fn encode_replayed(&self, reply: &R) -> Encoded {
         let keep = self.errors.keep.map(|keep| Keep { which: Predicates::NONE.and(|_| true), ..keep });
-        match (self.judge)(&Errors { keep, ..Errors::new() }, reply, Codec::Json, usize::MAX) {
+        match (self.judge)(&Errors { keep, ..Errors::new() }, reply, Codec::Json, SizeLimit::NONE) {
             Verdict::Finished(_, encoded) => encoded,
             Verdict::GivenUp(_) => Err(EncodeError::Serialize),
         }

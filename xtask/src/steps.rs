@@ -45,6 +45,10 @@ pub(crate) enum Step {
     PlainCli,
     /// Results, fingerprints and the key of a tool call with the optional features of `serde_json`
     SerdeJson,
+    /// Builds without the feature `compression` leave a compressed result alone
+    Uncompressed,
+    /// Every `f32` is replayed exactly, in an optimized build
+    Floats,
     /// Each alert fires on a real Prometheus, Chromium shows the dashboard page, and the mixin's presets and settings work
     Alerts,
     /// Two minutes of fault injection on every setup, with a fixed seed
@@ -115,9 +119,11 @@ pub(crate) const RELEASE: &[Step] = &[
     Step::PlainCli,
     Step::Doc,
     Step::SerdeJson,
+    Step::Uncompressed,
     Step::Ui,
     Step::Payments,
     Step::Simulation,
+    Step::Floats,
     Step::Drills,
     Step::Counts,
     Step::NextSolver,
@@ -217,6 +223,8 @@ impl Step {
             Self::Rollouts => rollouts(),
             Self::NativeTls => native_tls(),
             Self::SerdeJson => serde_json(),
+            Self::Uncompressed => check_some(&mut tests(&["--test", "deploys", "--", "--ignored", "large::"])?),
+            Self::Floats => floats(),
             Self::Alerts => alerts(),
             Self::Chaos => chaos::check_fixed_run(),
             Self::Brokers => brokers::rabbitmq_and_kafka(),
@@ -261,7 +269,8 @@ fn rollouts() -> Result<Outcome, Error> {
 fn native_tls() -> Result<Outcome, Error> {
     setup::clients()?;
     setup::openssl_headers()?;
-    let features = "tls-native-tls,idem-rs/axum,idem-rs/compression,idem-rs/redis-streams,idem-rs/testing";
+    let features = "tls-native-tls,idem-rs/axum,idem-rs/compression,idem-rs/messagepack,idem-rs/redis-streams,\
+        idem-rs/testing";
     let mut test = cargo(&["test", "--package", "idem-redis", "--features", features]);
     test.env("IDEM_REDIS_SERVER", setup::redis_server()?);
     check_some(test.args(["--test", "store", "--", "native_tls::"]))
@@ -273,6 +282,20 @@ fn serde_json() -> Result<Outcome, Error> {
         return Ok(codec);
     }
     check_some(&mut tests(&["--features", SERDE_JSON, "--test", "recipes", "--", "tool_call::"])?)
+}
+
+fn floats() -> Result<Outcome, Error> {
+    check_some(&mut cargo(&[
+        "test",
+        "--release",
+        "--package",
+        "idem-core",
+        "--test",
+        "codec",
+        "--",
+        "--ignored",
+        "floats::",
+    ]))
 }
 
 fn payments() -> Result<Outcome, Error> {

@@ -119,3 +119,19 @@ async fn a_line_break_in_a_name_or_an_argument_forges_no_line() {
     }
     assert!(!shell.exits(2, "idem show 'redis://ops:hunter2@host\n/0'").contains("hunter2"));
 }
+
+#[tokio::test]
+async fn a_file_of_half_a_megabyte_is_replayed_and_shown() {
+    crate::support::on_every_store(async |shop, shell| {
+        let file = test_support::noise(500_000);
+        for _ in 0..2 {
+            let body = async |_| {
+                shop.charge("order");
+                Ok::<_, idem::Error>(file.clone())
+            };
+            assert!(shop.engine.operation("render").key("order").run(body).await.unwrap() == file);
+        }
+        assert!(shell.show("render::order").to_string().contains(&serde_json::to_string(&file).unwrap()));
+    })
+    .await;
+}

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::io;
 
 use zstd::bulk::{Compressor, Decompressor};
-use zstd::zstd_safe::get_frame_content_size;
+use zstd::zstd_safe::{compress_bound, get_frame_content_size};
 
 /// The largest payload that is compressed or decompressed. This is part of the format and independent of the reader's
 /// policy, so that lowering `max_result` leaves stored results readable.
@@ -25,13 +25,18 @@ fn compressor() -> io::Result<Compressor<'static>> {
     Ok(compressor)
 }
 
-/// Compresses a payload of the codec `letter`. Returns `None` above [`LIMIT`], or if zstd fails.
-pub(crate) fn pack(letter: u8, payload: &[u8]) -> Option<Vec<u8>> {
+/// Compresses a payload of the codec `letter` into at most `max` bytes. Returns `None` above [`LIMIT`], or if the result
+/// does not fit, which zstd reports as soon as the buffer is full.
+pub(crate) fn pack(letter: u8, payload: &[u8], max: usize) -> Option<Vec<u8>> {
     if payload.len() > LIMIT {
         return None;
     }
-    let frame = COMPRESSOR.with_borrow_mut(|zstd| zstd.as_mut().ok()?.compress(payload).ok())?;
-    Some([&[letter], &frame[..]].concat())
+    let mut packed = vec![letter; max.min(1 + compress_bound(payload.len()))];
+    let frame = packed.get_mut(1..)?;
+    let length = COMPRESSOR.with_borrow_mut(|zstd| zstd.as_mut().ok()?.compress_to_buffer(payload, frame).ok())?;
+    packed.truncate(1 + length);
+    packed.shrink_to_fit();
+    Some(packed)
 }
 
 /// Reverses [`pack`]. Returns `None` for a corrupt frame and, without allocating, for one above [`LIMIT`].
@@ -49,16 +54,16 @@ mod tests {
     #[test]
     fn the_limit_applies_in_both_directions() {
         let zeros = vec![0; LIMIT + 1];
-        assert_eq!(pack(b'b', &zeros), None);
+        assert_eq!(pack(b'b', &zeros, LIMIT), None);
         let oversized = [&b"b"[..], &zstd::bulk::compress(&zeros, LEVEL).unwrap()].concat();
         assert!(unpack(&oversized).is_none());
-        assert_eq!(unpack(&pack(b'b', &zeros[1..]).unwrap()).unwrap().1.len(), LIMIT);
+        assert_eq!(unpack(&pack(b'b', &zeros[1..], 1 << 20).unwrap()).unwrap().1.len(), LIMIT);
     }
 
     #[test]
     fn a_corrupt_frame_never_yields_different_bytes() {
         let text = br#"{"amount":4200,"currency":"eur"}"#.repeat(20);
-        let packed = pack(b'j', &text).unwrap();
+        let packed = pack(b'j', &text, LIMIT).unwrap();
         for index in 1..packed.len() {
             assert_eq!(unpack(&packed[..index]), None, "truncated at {index}");
             for bit in 0..8 {

@@ -45,7 +45,11 @@ impl Engine {
     pub(super) fn encode<T: Keepable>(&self, identity: &Identity, result: &T) -> Result<Kept, Error> {
         let settings = self.settings();
         let not_kept = || Error::about(identity, Failure::ResultNotKept);
-        let encoded = result.encode(settings.codec, settings.policy.get_max_result());
+        // During a migration, the record may be in any of these stores.
+        let holders = self.holders(&identity.shared_name());
+        let max_payload = holders.iter().map(|(holder, _)| holder.store().max_payload()).fold(usize::MAX, usize::min);
+        let limit = settings.policy.size_limit(max_payload);
+        let encoded = result.encode(settings.codec, limit);
         if let Err(EncodeError::Lossy { type_name, field }) = &encoded {
             let instruments = self.instrumentation().for_operation(identity.shared_name());
             instruments.report_lossy(type_name, field.as_deref(), &Span::current());
@@ -53,9 +57,7 @@ impl Engine {
         let kept = encoded.map_err(|_| not_kept())?;
         #[cfg(feature = "compression")]
         let kept = kept.compressed_above(settings.policy.get_compress_above());
-        // During a migration, the record may be in any of these stores.
-        let holders = self.holders(&identity.shared_name());
-        holders.iter().try_fold(kept, |kept, (holder, _)| holder.store().check_size(kept)).map_err(|_| not_kept())
+        kept.within(limit).map_err(|_| not_kept())
     }
 
     /// Waits until an operator's write to this store has reached `level`.

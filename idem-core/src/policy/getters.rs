@@ -7,6 +7,7 @@ use super::{
     Cancel, DEFAULT_CANCEL, DEFAULT_LEASE, DEFAULT_MAX_RESULT, DEFAULT_RETENTION, OnConflict, OnOutage, OnUnrecorded,
     Policy,
 };
+use crate::codec::SizeLimit;
 use crate::durability::Durability;
 use crate::lease::Loss;
 use crate::protocol::OnCrash;
@@ -38,6 +39,16 @@ impl Policy {
         get_on_unrecorded, on_unrecorded: OnUnrecorded = OnUnrecorded::Return;
         get_claim_durability, claim_durability: Durability = Durability::Acknowledged;
         get_result_durability, result_durability: Durability = Durability::Acknowledged;
+    }
+
+    /// Returns the limits on a result in a store that holds up to `max_payload` bytes.
+    pub(crate) const fn size_limit(&self, max_payload: usize) -> SizeLimit {
+        SizeLimit {
+            max_result: self.get_max_result(),
+            max_payload,
+            #[cfg(feature = "compression")]
+            has_threshold: self.get_compress_above().is_some(),
+        }
     }
 
     /// Returns the [`max_result`](Self::max_result) setting, or 0 if results are [discarded](Self::discard_result).

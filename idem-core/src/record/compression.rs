@@ -8,7 +8,7 @@ impl Kept {
     pub(crate) fn compressed_above(self, threshold: Option<usize>) -> Self {
         let is_large = threshold.is_some_and(|threshold| self.payload.len() > threshold);
         let codec = self.codec.filter(|codec| *codec != Codec::Compressed && is_large);
-        match codec.and_then(|codec| compressed::pack(codec.letter(), &self.payload)) {
+        match codec.and_then(|codec| compressed::pack(codec.letter(), &self.payload, usize::MAX)) {
             Some(packed) if packed.len() < self.payload.len() => {
                 Self { codec: Some(Codec::Compressed), payload: packed.into(), ..self }
             }

@@ -3,6 +3,7 @@
 mod corruption;
 mod depth;
 mod fingerprints;
+mod floats;
 mod json;
 mod lengths;
 mod lossy;

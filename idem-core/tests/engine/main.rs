@@ -22,6 +22,8 @@ mod identities;
 mod inheritance;
 mod interruptions;
 mod isolation;
+#[cfg(feature = "compression")]
+mod large_results;
 mod lease_tracking;
 mod misconfigured;
 mod observe;

@@ -254,7 +254,7 @@ async fn results_outlast_an_outage_that_is_longer_than_their_lease() {
 struct Raw(bytes::Bytes);
 
 impl Keepable for Raw {
-    fn encode(&self, codec: Codec, _: usize) -> Result<Kept, EncodeError> {
+    fn encode(&self, codec: Codec, _: idem_core::SizeLimit) -> Result<Kept, EncodeError> {
         Ok(Kept { codec: Some(codec), payload: self.0.clone(), trace: None })
     }
 

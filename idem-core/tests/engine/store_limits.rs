@@ -10,6 +10,8 @@ use idem_core::{CachedStore, Engine, Error, ErrorKind, Errors, Fallback, MemoryS
 use crate::support::table::Table;
 
 const LIMIT: usize = 2000;
+/// The smallest size that is not stored, however well it compresses.
+const TOO_LARGE: usize = 1 + if cfg!(feature = "compression") { 8 * LIMIT } else { LIMIT };
 const NOT_KEPT: Result<usize, ErrorKind> = Err(ErrorKind::ResultNotKept);
 
 fn small() -> Table {
@@ -35,7 +37,7 @@ async fn a_result_above_the_limit_is_not_stored_and_does_not_run_again() {
     let cached = CachedStore::new(small(), 1 << 20, Duration::from_secs(1));
     for engine in [Engine::new(small()), Engine::new(cached)] {
         assert_eq!(replayed_size(&engine, LIMIT).await, Ok(LIMIT));
-        assert_eq!(replayed_size(&engine, LIMIT + 1).await, NOT_KEPT);
+        assert_eq!(replayed_size(&engine, TOO_LARGE).await, NOT_KEPT);
         assert_eq!(replayed_size(&engine, LIMIT * 10).await, NOT_KEPT);
     }
 }
@@ -45,6 +47,18 @@ async fn a_result_above_the_limit_is_not_stored_and_does_not_run_again() {
 async fn the_limit_applies_after_compression() {
     let engine = Engine::builder(small()).policy(Policy::new().compress_above(1000)).build().unwrap();
     assert_eq!(replayed_size(&engine, LIMIT * 10).await, Ok(LIMIT * 10));
+}
+
+#[cfg(feature = "compression")]
+#[tokio::test(start_paused = true)]
+async fn a_result_of_up_to_eight_times_the_limit_is_compressed() {
+    let limited = Engine::builder(MemoryStore::new()).policy(Policy::new().max_result(LIMIT)).build().unwrap();
+    for engine in [Engine::new(small()), limited] {
+        for bytes in [LIMIT + 1, 8 * LIMIT] {
+            assert_eq!(replayed_size(&engine, bytes).await, Ok(bytes));
+        }
+        assert_eq!(replayed_size(&engine, TOO_LARGE).await, NOT_KEPT);
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -73,12 +87,12 @@ async fn an_operator_cannot_write_a_result_above_the_limit() {
         let (identity, known) = engine.unresolved("reports", Duration::ZERO).await.unwrap().remove(0);
 
         let resolve = async |bytes| engine.resolve(&identity, known.fence).completed(&report(bytes)).await;
-        assert_eq!(resolve(LIMIT + 1).await.unwrap_err().kind(), ErrorKind::ResultNotKept);
+        assert_eq!(resolve(TOO_LARGE).await.unwrap_err().kind(), ErrorKind::ResultNotKept);
         assert_eq!(resolve(LIMIT).await.unwrap(), ResolveReply::Resolved);
 
         let expected = Expected::Completed(known.fence);
         let amend = async |bytes| engine.amend(&identity, expected).completed(&report(bytes)).await;
-        assert_eq!(amend(LIMIT + 1).await.unwrap_err().kind(), ErrorKind::ResultNotKept);
+        assert_eq!(amend(TOO_LARGE).await.unwrap_err().kind(), ErrorKind::ResultNotKept);
         assert!(matches!(amend(LIMIT - 1).await, Ok(AmendReply::Amended(_))));
     }
 }

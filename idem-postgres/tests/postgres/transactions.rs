@@ -88,3 +88,15 @@ async fn an_engine_at_most_once_serves_transactions_and_forgets_their_records() 
     assert_eq!(engine.operation("payments.capture").key("order").forget().await, Ok(true));
     assert_eq!([pay(2).await, pay(2).await], [false, true]);
 }
+
+#[tokio::test]
+async fn a_file_of_half_a_megabyte_is_replayed() {
+    let Some(db) = Db::start(&[]).await else { return };
+    let engine = idem::Engine::in_memory();
+    let render = async |file: Vec<u8>| {
+        let call = engine.operation("invoices.render").key("order");
+        call.run_on(&db.pool, async |_: &mut PgConnection, _| Ok::<_, idem::Error>(file)).await.unwrap()
+    };
+    let file = render(test_support::noise(500_000)).await;
+    assert!(render(Vec::new()).await == file);
+}

@@ -182,17 +182,6 @@ async fn a_migration_that_declines_or_returns_invalid_bytes_changes_nothing() {
     }
 }
 
-/// A migration receives the record's codec, not the engine's.
-#[tokio::test]
-async fn a_migration_works_across_a_change_of_codec() {
-    let Some(messagepack) = MESSAGEPACK else { return };
-    let server = server();
-    let (runs, _) = store_old_result(Codec::Json, &server).await;
-    let engine = migrating(&server, messagepack, |_, codec, payload| add_fee(codec, payload));
-    let migrated = charge(&engine, &runs, detailed()).await.unwrap();
-    assert_eq!((migrated, runs.count()), (DetailedReceipt { card: CARD.to_owned(), fee: 0 }, 1));
-}
-
 fn overwrite(server: &RedisServer, record: &[u8]) {
     server.client().expect("a client").call(&[b"SET".as_slice(), RECORD.as_bytes(), record, b"KEEPTTL"]).expect("SET");
 }

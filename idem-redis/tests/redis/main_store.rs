@@ -32,6 +32,7 @@ mod full {
 mod incidents;
 mod isolation;
 mod listing;
+mod messagepack;
 #[cfg(any(feature = "tls-rustls", feature = "tls-native-tls"))]
 mod native_tls;
 mod pools;

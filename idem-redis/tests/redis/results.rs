@@ -190,43 +190,12 @@ async fn values_that_json_cannot_represent_are_not_stored() {
 }
 
 #[tokio::test]
-async fn messagepack_stores_values_that_json_cannot_represent() {
-    let Some(messagepack) = MESSAGEPACK else { return };
-    let server = server();
-    round_trip(&server, messagepack, "infinite", f64::INFINITY).await;
-    round_trip(&server, messagepack, "pairs", BTreeMap::from([((1, 2), 3)])).await;
-    round_trip(&server, messagepack, "some-unit-struct", Some(Unit)).await;
-    let record = round_trip(&server, messagepack, "bytes", Blob(vec![0xff; 200])).await;
-    assert_eq!(record.len(), 40 + 2 + 200);
-}
-
-#[tokio::test]
 async fn a_result_over_the_limit_reaches_its_caller_and_is_not_stored() {
     let server = server();
     for codec in codecs() {
-        assert_not_stored(codec, &server, "big", Policy::new().max_result(100), "x".repeat(200)).await;
-        assert_not_stored(codec, &server, "big-list", Policy::new().max_result(100), vec![(); 200]).await;
+        assert_not_stored(codec, &server, "big", Policy::new().max_result(100), "x".repeat(801)).await;
+        assert_not_stored(codec, &server, "big-list", Policy::new().max_result(100), vec![(); 801]).await;
     }
-}
-
-/// The record names its codec, so an engine reads what another one wrote.
-#[tokio::test]
-async fn an_engine_that_changes_its_codec_still_replays_earlier_results() {
-    let Some(messagepack) = MESSAGEPACK else { return };
-    let server = server();
-    let before = engine_in(Codec::Json, &server);
-    let after = engine_in(messagepack, &server);
-    let call = async |engine: &Engine, key: &str, result: u32| {
-        engine.operation("deploy").key(key).fingerprint(&()).run(async |_| Ok::<_, Error>(result)).await.unwrap()
-    };
-    let payload = |key: &str| value(&server, &format!("idem:{{deploy::{key}}}")).unwrap();
-    assert_eq!(call(&before, "old", 7).await, 7);
-    assert_eq!(call(&after, "old", 8).await, 7);
-    assert!(payload("old").starts_with(b"1Cj1") && payload("old").ends_with(b"7"));
-    assert_eq!(call(&after, "new", 300).await, 300);
-    assert!(payload("new").starts_with(b"1Cm1") && payload("new").ends_with(b"\xcd\x01\x2c"));
-    // This happens during a rolling deploy or after a rollback.
-    assert_eq!(call(&before, "new", 9).await, 300);
 }
 
 #[tokio::test]

@@ -1,6 +1,7 @@
 //! Rolling deploys and rollbacks, with each release and each configuration in its own process.
 
 mod fleet;
+mod large;
 mod previous;
 mod refunds;
 mod steps;

@@ -19,18 +19,54 @@ const FEATURES: &str = "cache compression messagepack opentelemetry conformance 
 /// The worker's name among the examples of the export.
 const EXAMPLE: &str = "previous_worker";
 
+const COMPAT: &str = env!("CARGO_MANIFEST_DIR");
+const SCRATCH: &str = env!("CARGO_TARGET_TMPDIR");
+
+/// Returns the source of the previous release, and exports it on first use.
+pub(crate) fn source() -> &'static Path {
+    static TREE: OnceLock<PathBuf> = OnceLock::new();
+    TREE.get_or_init(|| {
+        let tree = Path::new(SCRATCH).join(PREVIOUS);
+        if !test_support::reuse_or_remove(&tree, "Cargo.toml").unwrap() {
+            export(&Path::new(COMPAT).join("../.."), &tree);
+        }
+        tree
+    })
+}
+
 /// Returns the worker of the previous release, and builds it on first use.
 pub(crate) fn worker() -> &'static Path {
     static WORKER: OnceLock<PathBuf> = OnceLock::new();
     WORKER.get_or_init(|| {
-        let (compat, scratch) = (Path::new(env!("CARGO_MANIFEST_DIR")), Path::new(env!("CARGO_TARGET_TMPDIR")));
-        let tree = scratch.join(PREVIOUS);
-        if !test_support::reuse_or_remove(&tree, "Cargo.toml").unwrap() {
-            export(&compat.join("../.."), &tree);
-        }
-        install(&compat.join("worker"), &tree.join("examples").join(EXAMPLE));
-        build(&tree, scratch.parent().expect("the target directory"))
+        install(&Path::new(COMPAT).join("worker"), &source().join("examples").join(EXAMPLE));
+        let mut cargo = Command::new(env!("CARGO"));
+        cargo.args(["build", "--workspace", "--example", EXAMPLE]);
+        cargo.args(FEATURES.split(' ').map(|feature| format!("--features=idem-rs/{feature}")));
+        cargo.args(env::var(EXTRA_FEATURES).map(|features| format!("--features={features}")));
+        build(cargo, source())
     })
+}
+
+/// Builds `worker/large.rs` as the program `name`, against the idem in `source` with only the feature `redis`.
+pub(crate) fn build_without_compression(name: &str, source: &Path) -> PathBuf {
+    let project = Path::new(SCRATCH).join(name);
+    let manifest = format!(
+        r#"package = {{ name = "{name}", edition = "2024" }}
+        workspace = {{}}
+        [dependencies]
+        idem-rs = {{ path = {:?}, default-features = false, features = ["redis"] }}
+        tokio = {{ version = "1", features = ["full"] }}"#,
+        source.display().to_string()
+    );
+    fs::create_dir_all(project.join("src")).unwrap();
+    fs::write(project.join("Cargo.toml"), manifest).unwrap();
+    fs::copy(source.join("Cargo.lock"), project.join("Cargo.lock")).unwrap();
+    fs::copy(Path::new(COMPAT).join("worker/large.rs"), project.join("src/large.rs")).unwrap();
+    let main = "mod large; fn main() { large::run(&std::env::args().nth(1).unwrap()) }";
+    fs::write(project.join("src/main.rs"), main).unwrap();
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.arg("build");
+    build(cargo, &project)
 }
 
 /// Copies the worker's source, and prefers the files in `previous/`. Unchanged files keep their modification time.
@@ -76,12 +112,11 @@ fn export(repository: &Path, tree: &Path) {
     assert!(fs::rename(partial, tree).is_ok() || tree.join("Cargo.toml").exists());
 }
 
-fn build(tree: &Path, target: &Path) -> PathBuf {
-    let mut cargo = Command::new(env!("CARGO"));
-    cargo.args(["build", "--workspace", "--example", EXAMPLE, "--message-format=json-render-diagnostics"]);
-    cargo.args(FEATURES.split(' ').map(|feature| format!("--features=idem-rs/{feature}")));
-    cargo.args(env::var(EXTRA_FEATURES).map(|features| format!("--features={features}")));
-    cargo.arg("--target-dir").arg(target).env("CARGO_INCREMENTAL", "0").current_dir(tree);
+/// Runs `cargo` in `tree` with this build's target directory, and returns the program that it has built.
+fn build(mut cargo: Command, tree: &Path) -> PathBuf {
+    let target = Path::new(SCRATCH).parent().expect("the target directory");
+    cargo.args(["--message-format=json-render-diagnostics", "--target-dir"]).arg(target);
+    cargo.env("CARGO_INCREMENTAL", "0").current_dir(tree);
     // This only affects the release's own crates, because the dependencies have no debug info anyway.
     cargo.env("CARGO_PROFILE_DEV_DEBUG", "false");
     // Some build scripts rerun when these variables change.

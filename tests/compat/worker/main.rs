@@ -4,6 +4,7 @@
 
 mod handlers;
 mod http;
+mod large;
 mod nested;
 mod orders;
 mod protocol;
@@ -15,6 +16,7 @@ mod streams;
 
 fn main() {
     match &std::env::args().collect::<Vec<_>>()[..] {
+        [_, url] => large::run(url),
         [_, url, ledger] => refunds::run(url, ledger),
         [_, url, order, warehouse] => steps::run(url, order, warehouse),
         _ => serve::run(),

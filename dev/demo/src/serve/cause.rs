@@ -199,7 +199,7 @@ const CHARGE: &str = "payments.charge";
 /// Returns a result that exceeds its operation's `max_result`.
 async fn render_invoice(shop: &Shop, order: &Order) {
     let render = shop.engine.operation("invoices.render").policy(shop.engine.policy().max_result(1024));
-    let _ = render.key(order.id.as_str()).run(async |_| Ok::<_, idem::Error>(vec![255_u8; 1024])).await;
+    let _ = render.key(order.id.as_str()).run(async |_| Ok::<_, idem::Error>(vec![255_u8; 4096])).await;
 }
 
 /// Cancels a call once its body has started, and makes its record look old.

@@ -4,7 +4,7 @@ use crate::call::replay::read_or_migrate;
 use crate::call::run::Run;
 use crate::codec::{Codec, EncodeError};
 use crate::observer::Reread;
-use crate::record::Ending;
+use crate::record::{Ending, Kept};
 use crate::returns::{Returns, Verdict};
 
 impl Run {
@@ -13,9 +13,9 @@ impl Run {
         let Some(observation) = &self.span.observation else { return };
         let mut call = observation.call().clone();
         match verdict {
-            Verdict::Finished(ending, Ok(kept)) if kept.codec == Some(Codec::Json) => {
+            Verdict::Finished(ending, Ok(kept)) if self.claim.engine.settings().codec == Codec::Json => {
                 if let Some(written) = &mut call.written {
-                    written.result = Some((*ending, String::from_utf8_lossy(&kept.payload).into()));
+                    written.result = json_of(kept).map(|json| (*ending, json));
                 }
             }
             Verdict::Finished(_, Err(error)) if self.claim.policy.get_max_result() > 0 => {
@@ -49,6 +49,13 @@ impl Run {
         };
         Ok(Reread { input, outputs: [encode()?, encode()?] })
     }
+}
+
+/// Returns the JSON of a result, which may have been compressed to make it fit.
+fn json_of(kept: &Kept) -> Option<String> {
+    #[cfg(feature = "compression")]
+    let kept = &kept.clone().decompressed().ok()?;
+    (kept.codec == Some(Codec::Json)).then(|| String::from_utf8_lossy(&kept.payload).into())
 }
 
 /// Returns the message of `error`, with the field that has caused it if that is known.

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BinaryHeap, HashMap, HashSet};
 
+use bytes::Bytes;
 use idem_core::{Codec, Engine, Error, MemoryStore, Outcome};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -237,6 +238,33 @@ async fn a_decimal_may_lose_its_sign_only_if_it_is_zero() {
     is_exact(Unsigned("-0.00".to_owned())).await;
     is_lossy(Unsigned("-0.01".to_owned()), None).await;
     is_lossy(Unsigned("-".to_owned()), None).await;
+}
+
+#[tokio::test]
+async fn bytes_and_text_that_are_read_as_each_other_are_lossy() {
+    #[derive(Clone, Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum BytesFirst {
+        Bytes(Bytes),
+        Text(String),
+    }
+
+    #[derive(Clone, Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum TextFirst {
+        Text(String),
+        Bytes(Bytes),
+    }
+
+    let bytes = Bytes::from_static(b"hello");
+    is_lossy(Holder { held: BytesFirst::Text("hello".to_owned()) }, Some("Holder.held")).await;
+    is_exact(Holder { held: BytesFirst::Bytes(bytes.clone()) }).await;
+    is_exact(Holder { held: TextFirst::Text("hello".to_owned()) }).await;
+    // JSON writes bytes as a list, which is no string.
+    for codec in codecs() {
+        let reported = store(codec, &Holder { held: TextFirst::Bytes(bytes.clone()) }, 1).await;
+        assert_eq!(reported.count, u64::from(codec.letter() == b'm'), "{codec:?}");
+    }
 }
 
 #[cfg(feature = "messagepack")]

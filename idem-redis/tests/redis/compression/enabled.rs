@@ -20,11 +20,12 @@ async fn only_results_above_the_threshold_that_shrink_are_compressed() {
 }
 
 #[tokio::test]
-async fn max_result_limits_the_uncompressed_size() {
+async fn max_result_limits_the_stored_size() {
     let server = server();
-    let engine = engine_with(&server, Policy::new().compress_above(0).max_result(500));
+    let engine = engine_with(&server, Policy::new().max_result(500));
     export(&engine, &"a".repeat(600)).await.unwrap();
-    assert_eq!(kind(export(&engine, "ran again").await), ErrorKind::ResultNotKept);
+    assert_eq!(export(&engine, "ran again").await.unwrap(), "a".repeat(600));
+    assert!(value(&server, KEY).unwrap().len() < 100);
 }
 
 #[tokio::test]

@@ -380,3 +380,21 @@ async fn a_value_that_a_replay_only_reformats_passes() {
     let trimmed = returning!(Amount = Amount("10.5".into()));
     assert_replays(returning!(String = "10.50".into()), trimmed).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_result_that_is_compressed_to_fit_is_checked_too() {
+    let old = returning!(
+        Receipt { pdf: "x".repeat(2 << 20) },
+        struct Receipt {
+            pdf: String,
+        }
+    );
+    let new = returning!(
+        Receipt { file: "x".repeat(2 << 20) },
+        struct Receipt {
+            file: String,
+        }
+    );
+    assert_replays(old, old).await;
+    assert_breaks(old, new, UNDECODABLE, &["lacks the field `file`"]).await;
+}
