@@ -4,9 +4,9 @@
 //! crash count already incremented, so the increment remains if the process dies. When the record is settled, a second
 //! commit undoes the increment.
 //!
-//! That costs two round trips, so normally only the first record after a partition is assigned is watched, and the next
-//! automatic commit erases the metadata. If a partition's new owner still finds metadata, the group may be in a crash
-//! loop, so that owner watches every record for a while.
+//! That costs two round trips, so normally only a retry and the first record after a partition is assigned are watched,
+//! and the next automatic commit erases the metadata. If a partition's new owner still finds metadata, the group may be
+//! in a crash loop, so that owner watches every record for a while.
 //!
 //! A broker handles a connection's requests one at a time, so the checkpoints of all partitions are committed in
 //! batches. Otherwise, an assignment of a thousand partitions would wait for three thousand requests.

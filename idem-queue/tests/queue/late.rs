@@ -12,7 +12,7 @@ pub(crate) struct Shop {
     store: RedisServer,
     engine: Engine,
     charges: AtomicU32,
-    pub(crate) is_mail_up: AtomicBool,
+    is_mail_up: AtomicBool,
 }
 
 impl Shop {

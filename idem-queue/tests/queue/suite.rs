@@ -1,6 +1,7 @@
 //! The scenarios that every adapter must pass.
 
 pub(crate) mod exits;
+mod late;
 mod redrives;
 mod shutdowns;
 
@@ -18,10 +19,13 @@ use metrics_util::debugging::{DebugValue, DebuggingRecorder};
 use test_support::{Proxy, RedisServer};
 use tokio::time::{Instant, sleep};
 
+pub(crate) use self::late::{
+    a_late_redrive_blocks_an_expired_charge_but_a_new_message_reuses_its_key,
+    a_retry_after_the_workers_were_stopped_blocks_an_expired_charge,
+};
 pub(crate) use self::redrives::{
-    a_late_redrive_blocks_an_expired_charge_but_a_new_message_reuses_its_key, a_message_keeps_its_age_through_redrives,
-    a_redrive_leaves_old_dead_letters, a_redrive_leaves_the_messages_that_have_run,
-    retries_and_outages_count_toward_the_age,
+    a_message_keeps_its_age_through_redrives, a_redrive_leaves_old_dead_letters,
+    a_redrive_leaves_the_messages_that_have_run, retries_and_outages_count_toward_the_age,
 };
 pub(crate) use self::shutdowns::deploys_that_cancel_a_handler_add_no_crash_and_no_failure;
 #[cfg(any(feature = "lapin", feature = "redis-streams"))]
@@ -68,6 +72,7 @@ macro_rules! shared_tests {
             a_redrive_leaves_old_dead_letters,
             a_message_keeps_its_age_through_redrives,
             a_late_redrive_blocks_an_expired_charge_but_a_new_message_reuses_its_key,
+            a_retry_after_the_workers_were_stopped_blocks_an_expired_charge,
             retries_and_outages_count_toward_the_age,
             a_store_outage_dead_letters_nothing,
             terminal_results_run_once_and_hold_up_nothing,

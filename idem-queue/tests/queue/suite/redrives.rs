@@ -9,7 +9,6 @@ use test_support::{Proxy, RedisServer};
 use tokio::time::{Instant, sleep};
 
 use super::{Broker, Ledger, consumer, next, numbers, peek};
-use crate::late::Shop;
 use crate::{AppError, ms, until};
 
 fn counts(report: &RedriveReport) -> [Vec<(&'static str, usize)>; 3] {
@@ -105,25 +104,4 @@ pub(crate) async fn retries_and_outages_count_toward_the_age(broker: &impl Broke
     assert_eq!(broker.redrive_with(Redrive::new().newer_than(hour)).await.too_old, [("unparsable", 1)].into());
     assert_eq!(broker.redrive_with(Redrive::new().newer_than(3 * hour)).await.total_selected(), 1);
     assert_eq!(next(&source).await.message.header("idem-first-failure"), None, "handlers see the original headers");
-}
-
-pub(crate) async fn a_late_redrive_blocks_an_expired_charge_but_a_new_message_reuses_its_key(broker: &impl Broker) {
-    let shop = &Shop::open();
-    let dead_letters = async || counts(&broker.redrive_with(Redrive::new().dry_run(true)).await).concat();
-    let consume_until = async |charges: u32, dead: &[(&str, usize)]| {
-        let done = until(async || shop.charges() >= charges && dead_letters().await == dead);
-        consumer(broker.source().await).run(json(|order| shop.fulfil(order)), done).await.unwrap();
-        assert_eq!(shop.charges(), charges);
-    };
-    let messages = numbers(9);
-    broker.publish(&messages).await;
-    consume_until(9, &[("permanent", 9)]).await;
-
-    shop.pass_a_weekend();
-    assert_eq!(broker.redrive(8).await, 8);
-    consume_until(9, &[("permanent", 1), ("unknown_outcome", 8)]).await;
-
-    // Like a daily reminder whose key is the user, a first delivery runs although an old failure has left a list.
-    broker.publish(&messages).await;
-    consume_until(10, &[("permanent", 1), ("unknown_outcome", 16)]).await;
 }
