@@ -9,7 +9,7 @@
 //! orders in Postgres if `CHECKOUT_DATABASE_URL` is. Use a scratch database, because the
 //! example creates tables, and its mock provider forgets their payments when it exits.
 //!
-//! `README.md` says which files to copy, and `docs/payments.md` explains the design.
+//! `README.md` says which files to copy, and explains the design.
 #![allow(clippy::print_stdout, reason = "an example shows what happened")]
 
 mod customers;

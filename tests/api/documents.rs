@@ -186,15 +186,13 @@ fn listings(page: &str) -> Vec<String> {
 }
 
 /// The pages that quote examples, and the directories of those examples.
-const QUOTING: [(&str, &[&str]); 8] = [
+const QUOTING: [(&str, &[&str]); 6] = [
     ("docs/jobs.md", &["recipes", "scheduled_job"]),
-    ("docs/payments.md", &["checkout", "payment"]),
+    ("docs/payments.md", &["payment"]),
     ("docs/recipes.md", &["recipes"]),
     ("docs/webhooks.md", &["recipes"]),
-    ("examples/checkout/README.md", &["checkout"]),
     ("examples/recipes/README.md", &["recipes"]),
     ("examples/scheduled_job/README.md", &["scheduled_job"]),
-    ("examples/single_charge/README.md", &["single_charge"]),
 ];
 
 #[test]

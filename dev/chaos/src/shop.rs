@@ -1,5 +1,5 @@
 //! A worker's payments: the `charge` of `examples/payment` for a provider without a lookup, and the refund of
-//! `docs/payments.md`. Keep their options for crashes and errors as they are there. The charge has no enclosing `pay`
+//! `examples/checkout`. Keep their options for crashes and errors as they are there. The charge has no enclosing `pay`
 //! here, so it has that function's `detach`.
 
 mod settling;
