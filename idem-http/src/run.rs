@@ -7,7 +7,8 @@ use std::sync::Arc;
 use futures_util::future::{BoxFuture, FutureExt as _, TryFutureExt as _};
 use http::{Request, Response, StatusCode};
 use idem_core::macros::{Claimed, ErrorWatch, HandlerEngine, Returns, returns};
-use idem_core::{Attempt, Codec, Errors, Keepable as _};
+use idem_core::record::Kept;
+use idem_core::{Attempt, Codec, Errors};
 use tokio::task;
 
 use crate::body::Body;
@@ -153,7 +154,7 @@ async fn classify_and_record<E: 'static>(
     };
     match record(config, protection.stores_event_streams(), response, classify, relay).await {
         (Verdict::Keep, Recorded::Fresh { unsent, .. }) if protection.discards_response() => {
-            Ok(Recorded::Fresh { unsent, kept: KeptResponse::discarded().encode(Codec::Bytes, usize::MAX) })
+            Ok(Recorded::Fresh { unsent, kept: Kept::encode(&KeptResponse::discarded(), Codec::Bytes) })
         }
         (Verdict::Keep, recorded) => Ok(recorded),
         (verdict, recorded) => Err(Unstored::Response(verdict, recorded.into())),

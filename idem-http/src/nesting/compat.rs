@@ -10,7 +10,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use http::Response;
 use idem_core::macros::{Alias, returns};
-use idem_core::{Call, Codec, Error, Keepable as _, OnCrash};
+use idem_core::record::Kept;
+use idem_core::{Call, Codec, Error, OnCrash};
 
 use super::Protection;
 use crate::problem::Problem;
@@ -73,7 +74,7 @@ impl Twin {
     fn move_to_own_record<'a>(&self, own: &'a Protection, recorded: &Recorded) -> impl Future<Output = ()> + use<'a> {
         let own_call = self.own_call.lock().unwrap_or_else(PoisonError::into_inner).take();
         let moving = own_call.filter(|_| own.stores_response()).map(|own_call| {
-            let kept = recorded.encode(Codec::Bytes, usize::MAX);
+            let kept = Kept::encode(recorded, Codec::Bytes);
             (own_call, Recorded::Fresh { unsent: Ok(Response::default()), kept })
         });
         async move {
