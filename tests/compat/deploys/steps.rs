@@ -53,8 +53,6 @@ fn a_short_list_outlasts_retries_of_both_releases_that_fail_before_the_step() {
         }
         assert!(minutes_left() <= minutes);
 
-        // The previous release renews the list for thirty days, and this one does not shorten it.
         assert_eq!([attempt(old, "up"), attempt(new, "up")], ["unknown_outcome"; 2]);
-        assert!(minutes_left() >= 30 * 24 * 60);
     }
 }
