@@ -284,7 +284,7 @@ async fn doctor_asks_for_a_standby_first_and_fails_while_commits_wait_for_one() 
         server.psql("SELECT pg_reload_conf()").unwrap();
         expect_within(PATIENCE, || server.psql("SHOW synchronous_standby_names").unwrap() == names);
     };
-    ordinary.prints(0, "idem doctor", "connect one first");
+    ordinary.prints(0, "idem doctor", "connect a standby first");
 
     wait_for("*");
     ordinary.prints(1, "idem doctor", HANGS);

@@ -50,8 +50,9 @@ impl Doubt {
         if is_deserted { self.until + DESERTED_WAIT.saturating_sub(REPLICA_WAIT) } else { self.until }
     }
 
-    /// Returns how many of the replicas are not `listed`, and have the port that Sentinel needs to promote them.
-    pub(super) fn promotable_missing(&self, listed: &Listed) -> usize {
-        self.addresses.iter().filter(|address| !address.ends_with(":0") && !listed.addresses.contains(address)).count()
+    /// Returns the replicas that are not `listed`, and have the port that Sentinel needs to promote them.
+    pub(super) fn promotable_missing<'a>(&'a self, listed: &'a Listed) -> impl Iterator<Item = &'a str> {
+        let missing = self.addresses.iter().filter(|address| !listed.addresses.contains(address));
+        missing.map(String::as_str).filter(|address| !address.ends_with(":0"))
     }
 }

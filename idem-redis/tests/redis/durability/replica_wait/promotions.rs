@@ -86,6 +86,20 @@ async fn a_node_that_was_just_added_does_not_acknowledge_for_the_promoted_replic
 }
 
 #[tokio::test]
+async fn a_dead_replica_that_the_sentinels_still_list_does_not_stand_in_for_its_promoted_successor() {
+    let (primary, replaced) = synced_pair().await;
+    let monitors = monitors(&primary, 1).await;
+    replaced.kill().unwrap();
+    // The sentinels find it only after ten seconds.
+    let successor = replica_of(primary.port());
+    until_acknowledged(&primary, 1).await;
+    let engine = engine_on(monitors.store());
+    pay(&engine, "before").await;
+    command(&successor, "REPLICAOF NO ONE");
+    assert_did_not_start(run(&engine, BRIEF_PAYMENT, "k").await);
+}
+
+#[tokio::test]
 async fn no_payment_starts_after_a_promotion_that_follows_a_reset_of_the_sentinels() {
     let (primary, replica) = synced_pair().await;
     let monitors = monitors(&primary, 1).await;
