@@ -309,9 +309,9 @@ pub enum EncodeError {
     KeyNotText,
     /// The payload is larger than allowed.
     #[error(
-        "the result does not fit in {max} bytes; a function can return binary data as `Bytes` with `Codec::MessagePack` \
-         once every process has that feature, and anything larger belongs in an object store; see \"A large result\" in \
-         the manual's recipes"
+        "the result does not fit in {max} bytes, which is `max_result` or the store's own limit; a function can return \
+         binary data as `Bytes` with `Codec::MessagePack` once every process has that feature, and anything larger \
+         belongs in an object store; see \"A large result\" in the manual's recipes"
     )]
     TooLarge {
         /// The largest payload allowed.

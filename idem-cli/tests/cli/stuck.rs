@@ -49,7 +49,7 @@ fn store_result(shell: &Shell, id: &str, result: &Value) {
 #[tokio::test]
 async fn a_caller_that_is_stuck_on_a_missing_result_finishes_without_repeating_the_step() {
     on_every_store(async |shop, shell| {
-        let invoice = vec![255_u8; 300_000];
+        let invoice = test_support::noise(900_000);
         let retry = async |mail_is_down| finish(shop, Policy::new(), "a", invoice.clone(), mail_is_down).await;
         assert_eq!(retry(true).await.err(), Some(None));
         assert_eq!(retry(false).await.err(), Some(Some(ErrorKind::ResultNotKept)));
@@ -90,7 +90,7 @@ async fn a_blocked_caller_that_is_stuck_on_an_undecodable_result_finishes_withou
 #[tokio::test]
 async fn ls_and_stats_mark_every_finished_record_without_a_result() {
     let (server, engine, shell) = redis();
-    pay(&engine, "large", vec![255_u8; 300_000]).await.unwrap();
+    pay(&engine, "large", test_support::noise(900_000)).await.unwrap();
     let discarding = engine.operation("pay").policy(Policy::new().discard_result()).key("discarded");
     discarding.run(async |_| Ok::<_, Error>(1)).await.unwrap();
     pay(&engine, "stored", 1).await.unwrap();

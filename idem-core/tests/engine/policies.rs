@@ -162,7 +162,7 @@ async fn an_unencodable_or_oversized_result_is_marked_as_not_recorded() {
         let call = engine.operation("job").key(key).fingerprint(&());
         call.run(async |_| Ok::<Outcome<Vec<f64>>, Error>(value.into())).await
     };
-    for (key, value) in [("no number", vec![f64::NAN]), ("too large", vec![0.5; 100])] {
+    for (key, value) in [("no number", vec![f64::NAN]), ("too large", vec![0.5; 1000])] {
         let first = call(key, value).await.expect("the value");
         assert!(!first.is_recorded(), "{key}");
         assert_eq!(call(key, Vec::new()).await.expect_err("not stored").kind(), ErrorKind::ResultNotKept);
@@ -248,7 +248,7 @@ async fn idem_error() -> Error {
 
 #[tokio::test(start_paused = true)]
 async fn the_errors_of_bytes_that_json_inflates_name_the_limit() {
-    let bytes = vec![200_u8; 400_000];
+    let bytes = test_support::noise(900_000);
     let reason = Codec::Json.encode(&bytes, Policy::new().get_max_result()).expect_err("too large");
     let engine = Engine::in_memory();
     let call = async || engine.operation("job").key("key").run(async |_| Ok::<_, Error>(bytes.clone())).await;

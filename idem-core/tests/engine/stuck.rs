@@ -155,11 +155,11 @@ async fn a_process_reports_that_an_operation_must_not_repeat_on_any_of_its_engin
 
 #[tokio::test(start_paused = true)]
 async fn the_first_call_counts_a_result_that_is_too_large_unless_it_is_discarded() {
-    for (policy, size, expected) in [(POLICY, 300_000, 1), (POLICY, 10, 0), (POLICY.discard_result(), 300_000, 0)] {
+    for (policy, size, expected) in [(POLICY, 900_000, 1), (POLICY, 10, 0), (POLICY.discard_result(), 900_000, 0)] {
         let recorder = DebuggingRecorder::new();
         let _recording = metrics::set_default_local_recorder(&recorder);
         let engine = Engine::in_memory();
-        call(&engine, policy, "k").run(async |_| Ok::<_, Error>(vec![255_u8; size])).await.expect("it succeeds");
+        call(&engine, policy, "k").run(async |_| Ok::<_, Error>(test_support::noise(size))).await.expect("it succeeds");
         assert_eq!(Measured::take(&recorder.snapshotter()).count(RESULTS_NOT_KEPT, &LABELS), expected);
     }
 }
