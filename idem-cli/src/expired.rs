@@ -13,6 +13,9 @@ use crate::error::{Error, Exit};
 use crate::lookup::records;
 use crate::output::Output;
 
+/// The `LIMIT` of [`DELETE_BATCH`].
+const BATCH_ROWS: u64 = 1000;
+
 /// Unlike `idem_sweep`, this needs no further grant, and is safe on every version of the schema. The planner's settings
 /// rule out the plans that read the whole table.
 const DELETE_BATCH: &str = "
@@ -41,10 +44,13 @@ pub(crate) async fn delete(backend: &Backend, out: &Output) -> Result<(), Error>
 async fn delete_from_postgres(options: &PgConnectOptions, limit: Duration) -> Result<usize, Error> {
     let mut connection = timeout(limit, options.connect()).await??;
     let mut count = 0;
-    while let deleted @ 1.. =
-        timeout(limit, sqlx::raw_sql(DELETE_BATCH).execute(&mut connection)).await??.rows_affected()
-    {
+    loop {
+        let deleted = timeout(limit, sqlx::raw_sql(DELETE_BATCH).execute(&mut connection)).await??.rows_affected();
         count += usize::try_from(deleted)?;
+        // On a busy store, records keep expiring, so a batch may never be empty.
+        if deleted < BATCH_ROWS {
+            break;
+        }
     }
     timeout(limit, connection.close()).await??;
     Ok(count)

@@ -123,10 +123,11 @@ impl SqliteStore {
     /// Deletes every expired record in short transactions, and returns how many there were. For the `idem` command, and
     /// not public API.
     #[doc(hidden)]
-    #[expect(clippy::redundant_closure_for_method_calls, reason = "`Table::sweep_batch` is tied to one lifetime")]
     pub async fn delete_expired(&self) -> Result<usize, StoreError> {
+        // On a busy store, records keep expiring, so a later cutoff might never leave a batch empty.
+        let cutoff = crate::table::now();
         let mut count = 0;
-        while let deleted @ 1.. = self.worker.run(|table| table.sweep_batch()).await? {
+        while let deleted @ 1.. = self.worker.run(move |table| table.sweep_batch(cutoff)).await? {
             count += deleted;
         }
         Ok(count)

@@ -148,9 +148,9 @@ impl<'a> Table<'a> {
         Ok(deleted)
     }
 
-    /// Deletes a batch of expired records, and returns its size.
-    pub(crate) fn sweep_batch(&mut self) -> Result<usize, SqliteError> {
-        self.sweep(MAX_SWEEP_DEBT, now())
+    /// Deletes a batch of the records that had expired at `cutoff`, and returns its size.
+    pub(crate) fn sweep_batch(&mut self, cutoff: i64) -> Result<usize, SqliteError> {
+        self.sweep(MAX_SWEEP_DEBT, cutoff)
     }
 
     pub(crate) fn page(&mut self, request: &List) -> Result<Page, SqliteError> {
@@ -216,7 +216,7 @@ impl<'a> Table<'a> {
 }
 
 /// Returns the Unix time in milliseconds. It is read under the lock, so that it follows the order of the transactions.
-fn now() -> i64 {
+pub(crate) fn now() -> i64 {
     let elapsed = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX)
 }
