@@ -55,7 +55,8 @@ struct Options {
     reason: Vec<String>,
     /// Select the messages that first failed less than this long ago, or `any`
     ///
-    /// Keep this well below the retention. Once the records of a message have expired, its completed steps run again.
+    /// Keep this well below the retention. Once the records of a message have expired, its completed steps run again,
+    /// or are blocked if they must not repeat.
     #[arg(long, default_value = "12h", value_name = "DURATION", value_parser = parse_age)]
     newer_than: Duration,
     /// Stop after selecting this many

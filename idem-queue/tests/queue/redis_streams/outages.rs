@@ -129,7 +129,8 @@ async fn forget_a_delivery(quiet: Duration) {
     }
     sleep(quiet).await;
     let again = next(&source).await;
-    assert!(!again.is_first);
+    // Nothing tells it from the rest of the backlog, which must not be taken for redeliveries.
+    assert!(!again.is_first && !again.may_be_redelivery);
     broker.publish(&numbers(1)).await;
     assert!(next(&source).await.is_first);
 }
