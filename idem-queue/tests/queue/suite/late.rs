@@ -1,6 +1,6 @@
 //! Messages that return after the records of their first attempt have expired.
 
-use idem_queue::{Rules, json};
+use idem_queue::{Consumer, Rules, json};
 
 use super::{Broker, consumer, everything, numbers};
 use crate::late::Shop;
@@ -36,7 +36,7 @@ pub(crate) async fn a_retry_after_the_workers_were_stopped_blocks_an_expired_cha
     // Kafka treats the first record of a partition differently, so the order comes second.
     broker.publish(&numbers(2).into_iter().map(|message| message.with_key("key")).collect::<Vec<_>>()).await;
     let handler = || json(|order| async move { if order == 0 { Ok(()) } else { shop.fulfil(order).await } });
-    let worker = async || consumer(broker.source().await).rules(Rules::new().backoff(ms(1000), ms(1000)));
+    let worker = async || Consumer::new(broker.source().await).rules(Rules::new().backoff(ms(1000), ms(1000)));
     worker().await.run(handler(), until(async || shop.charges() == 1)).await.unwrap();
 
     shop.pass_a_weekend();
