@@ -21,8 +21,8 @@ pub(crate) struct Args {
     /// Use fewer and shorter rounds, as a smoke test
     #[arg(long)]
     quick: bool,
-    /// Run only this section (overhead, alternatives, http, sizes, encoding, compression, durability, postgres, sqlite,
-    /// queues, bursts, listing); can be repeated
+    /// Run only this section (overhead, alternatives, http, sizes, codecs, encoding, compression, durability, postgres,
+    /// sqlite, queues, bursts, listing); can be repeated
     #[arg(long, value_name = "SECTION")]
     only: Vec<String>,
     /// Use this server from conda-forge instead of the installed Redis
@@ -41,7 +41,7 @@ pub(crate) fn run(args: &Args) -> Result<ExitCode, Error> {
     if runs("postgres") {
         bench.env("IDEM_POSTGRES", setup::postgres()?);
     }
-    if runs("alternatives") || runs("http") || runs("sizes") {
+    if runs("alternatives") || runs("http") || runs("sizes") || runs("codecs") {
         bench.env("IDEM_BENCH_PEER", build_peer()?);
     }
     bench.args(args.json.then_some("--json")).args(args.quick.then_some("--quick"));

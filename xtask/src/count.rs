@@ -144,6 +144,8 @@ fn build(name: &str, source: &str) -> Result<PathBuf, Error> {
         workspace = {{}}
         [dependencies]
         axum = {{ version = "0.8", default-features = false, features = ["json"] }}
+        bytes = {{ version = "1", features = ["serde"] }}
+        chrono = {{ version = "0.4", default-features = false, features = ["alloc", "serde"] }}
         idem-rs = {{ {source}, features = ["axum"] }}
         # Older commits emit nothing to a later exporter, which would make them look cheaper.
         metrics-exporter-prometheus = {{ version = "0.18", default-features = false }}

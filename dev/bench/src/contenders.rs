@@ -14,7 +14,7 @@ use crate::side::Side;
 use crate::sized::Case;
 use crate::stats::median;
 use crate::throughput::server_time;
-use crate::with_idem::Idem;
+use crate::with_idem::{Idem, OnEngine};
 use crate::{effect, route};
 
 pub(crate) const CALLERS: Callers = Callers { count: 64, replayed: 4 };
@@ -39,6 +39,8 @@ pub(crate) enum Contender {
     Local(Side),
     Route(Router),
     Sized(Case),
+    /// A case on an engine other than the installed one.
+    SizedOn(Case, OnEngine),
     Peer(Peer),
 }
 
@@ -51,6 +53,9 @@ impl Contender {
                 return runtime.block_on(route::round(router.clone(), callers, Stop::After(plan.round), keys));
             }
             Self::Sized(case) => return runtime.block_on(case.round(Idem, callers, Stop::After(plan.round), keys)),
+            Self::SizedOn(case, engine) => {
+                return runtime.block_on(case.round(engine.clone(), callers, Stop::After(plan.round), keys));
+            }
             Self::Peer(peer) => return peer.round(callers, plan.round, keys),
         };
         runtime.block_on(drive(callers, Stop::After(plan.round), move |caller, number| {

@@ -8,6 +8,7 @@
 mod alternatives;
 mod baseline;
 mod burst;
+mod codecs;
 mod commands;
 mod compression;
 mod contenders;
@@ -88,6 +89,7 @@ enum Section {
     Http,
     /// Functions and the layer on larger inputs and results of several shapes, compared with the `idempotent` crate
     Sizes,
+    Codecs,
     /// The time that a function spends on the fingerprint and the result of a large call
     Encoding,
     /// Redis memory and throughput with compressed results
@@ -144,6 +146,7 @@ fn run(args: &Args) -> Result<(), Failure> {
             Section::Alternatives => render(&alternatives::measure(&runtime, &server, plan)?),
             Section::Http => render(&http::measure(&runtime, &server, plan)?),
             Section::Sizes => render(&sizes::measure(&runtime, &server, plan)?),
+            Section::Codecs => render(&codecs::measure(&runtime, &server, plan)?),
             Section::Encoding => render(&encoding::measure(plan)?),
             Section::Durability => render(&durability::measure(&runtime, plan)?),
             Section::Compression => render(&compression::measure(&runtime, plan)?),

@@ -1,8 +1,10 @@
 //! Inputs of several shapes and any size. The peer and `counted` share this file.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasherDefault, DefaultHasher};
 
+use bytes::Bytes;
+use chrono::{DateTime, TimeDelta, Utc};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -111,6 +113,80 @@ impl Shape for String {
 impl Shape for Vec<u8> {
     fn with_parts(parts: u32) -> Self {
         (0..parts).map(|number| number.wrapping_mul(0x9e37_79b9).to_be_bytes()[0]).collect()
+    }
+
+    fn parts(&self) -> usize {
+        self.len()
+    }
+}
+
+/// Bytes that MessagePack stores as they are.
+impl Shape for Bytes {
+    fn with_parts(parts: u32) -> Self {
+        Vec::<u8>::with_parts(parts).into()
+    }
+
+    fn parts(&self) -> usize {
+        self.len()
+    }
+}
+
+/// An embedding.
+impl Shape for Vec<f32> {
+    fn with_parts(parts: u32) -> Self {
+        (0..parts).map(|number| f32::from_bits(0x3c00_0000 | (number.wrapping_mul(0x9e37_79b9) >> 7))).collect()
+    }
+
+    fn parts(&self) -> usize {
+        self.len()
+    }
+}
+
+/// Dates, which take long to format.
+impl Shape for Vec<DateTime<Utc>> {
+    fn with_parts(parts: u32) -> Self {
+        let date =
+            |number| DateTime::UNIX_EPOCH + TimeDelta::milliseconds(1_800_000_000_000 + i64::from(number) * 7919);
+        (0..parts).map(date).collect()
+    }
+
+    fn parts(&self) -> usize {
+        self.len()
+    }
+}
+
+/// An untagged enum, which is decoded by trying each variant.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(untagged)]
+pub(crate) enum Cell {
+    Flag(bool),
+    Number(f64),
+    Link { id: u32, name: String },
+    Text(String),
+}
+
+impl Shape for Vec<Cell> {
+    fn with_parts(parts: u32) -> Self {
+        let cell = |id: u32| match id % 4 {
+            0 => Cell::Link { id, name: format!("order {id}") },
+            1 => Cell::Text(format!("note {id}")),
+            2 => Cell::Number(f64::from(id) / 4.0),
+            _ => Cell::Flag(true),
+        };
+        (0..parts).map(cell).collect()
+    }
+
+    fn parts(&self) -> usize {
+        self.len()
+    }
+}
+
+/// An unsorted set, whose order is fixed like that of [`Stock`].
+pub(crate) type Tags = HashSet<String, BuildHasherDefault<DefaultHasher>>;
+
+impl Shape for Tags {
+    fn with_parts(parts: u32) -> Self {
+        (0..parts).map(|number| format!("sku-{:x}", number.wrapping_mul(0x9e37_79b9))).collect()
     }
 
     fn parts(&self) -> usize {

@@ -1,4 +1,4 @@
-//! The load of the section `sizes`, on any library. The peer and `counted` share this file.
+//! The load of the sections `sizes` and `codecs`, on any library. The peer and `counted` share this file.
 
 use std::sync::Arc;
 
@@ -6,13 +6,14 @@ use axum::body::{Body, Bytes, to_bytes};
 use axum::http::{Request, StatusCode};
 use axum::routing::{MethodRouter, post};
 use axum::{Json, Router};
+use chrono::{DateTime, Utc};
 use serde::{Deserialize, Serialize};
 use tower::ServiceExt;
 
 use crate::effect;
 use crate::failure::Failure;
 use crate::load::{Round, Stop, drive};
-use crate::shapes::{Order, Shape, Stock, Threads};
+use crate::shapes::{Cell, Order, Shape, Stock, Tags, Threads};
 
 /// How a library makes a function and a route idempotent.
 pub(crate) trait Library: Clone + Send + Sync + 'static {
@@ -35,6 +36,11 @@ pub(crate) enum Kind {
     Map,
     Text,
     Bytes,
+    File,
+    Floats,
+    Dates,
+    Untagged,
+    Set,
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -62,10 +68,15 @@ impl Case {
             Kind::Text => load.run::<String>(self).await,
             Kind::Bytes if self.is_http => {
                 let route = post(async |body: Bytes| echo(&body.to_vec()));
-                let body = Vec::with_parts(self.bytes.try_into()?);
+                let body = Vec::<u8>::with_parts(self.bytes.try_into()?);
                 load.requests(route, "application/octet-stream", body.into()).await
             }
             Kind::Bytes => load.run::<Vec<u8>>(self).await,
+            Kind::File => load.run::<Bytes>(self).await,
+            Kind::Floats => load.run::<Vec<f32>>(self).await,
+            Kind::Dates => load.run::<Vec<DateTime<Utc>>>(self).await,
+            Kind::Untagged => load.run::<Vec<Cell>>(self).await,
+            Kind::Set => load.run::<Tags>(self).await,
         }
     }
 }

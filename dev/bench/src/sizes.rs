@@ -15,7 +15,7 @@ use crate::sized::{Case, Kind};
 const KINDS: [Kind; 5] = [Kind::Structs, Kind::Nested, Kind::Map, Kind::Text, Kind::Bytes];
 const SIZES: [usize; 4] = [100, 2_000, 9_000, 92_000];
 /// A round of the largest size may end after one call of each caller.
-const CALLERS: Callers = Callers { count: 32, replayed: 1 };
+pub(crate) const CALLERS: Callers = Callers { count: 32, replayed: 1 };
 
 /// Each case, with the rows of idem and of the peer.
 #[derive(Serialize)]

@@ -24,6 +24,20 @@ impl Library for Idem {
     }
 }
 
+/// idem with an engine of its own.
+#[derive(Clone)]
+pub(crate) struct OnEngine(pub(crate) Engine);
+
+impl Library for OnEngine {
+    async fn call<T: Shape>(&self, key: &str, input: &T) -> Result<T, Failure> {
+        Ok(idem::with_engine(self.0.clone(), repeat(key, input)).await?)
+    }
+
+    fn protect(&self, route: MethodRouter) -> MethodRouter {
+        route.layer(IdempotencyLayer::shared(&self.0).name("bench.charge"))
+    }
+}
+
 #[idempotent(name = "bench.charge", key = key)]
 async fn repeat<T: Shape>(key: &str, input: &T) -> Result<T, idem::Error> {
     Ok(echo(input))
