@@ -16,6 +16,9 @@ const EXTRA_FEATURES: &str = "IDEM_EXTRA_FEATURES";
 const FEATURES: &str = "cache compression messagepack opentelemetry conformance postgres deadpool-postgres tls-rustls \
      redis-credentials testing outbox redis-streams chrono jiff time ulid uuid axum tonic actix-web";
 
+/// The features of dependencies that only the current workspace enables.
+const DEPENDENCY_FEATURES: [&str; 2] = ["bytes/serde", "chrono/serde"];
+
 /// The worker's name among the examples of the export.
 const EXAMPLE: &str = "previous_worker";
 
@@ -42,6 +45,7 @@ pub(crate) fn worker() -> &'static Path {
         let mut cargo = Command::new(env!("CARGO"));
         cargo.args(["build", "--workspace", "--example", EXAMPLE]);
         cargo.args(FEATURES.split(' ').map(|feature| format!("--features=idem-rs/{feature}")));
+        cargo.args(DEPENDENCY_FEATURES.map(|feature| format!("--features={feature}")));
         cargo.args(env::var(EXTRA_FEATURES).map(|features| format!("--features={features}")));
         build(cargo, source())
     })

@@ -269,7 +269,10 @@ async fn the_file_of_a_running_backup_does_not_lift_the_refusal() {
 async fn assert_reads_no_settings(engine: &Engine, server: &RedisServer) {
     let monitor = Monitor::start(server).unwrap();
     assert_eq!(pay(engine, "another").await, Ok(true));
-    assert!(monitor.take().unwrap().iter().all(|command| command.name() != "INFO"));
+    // A wait for replicas lists them.
+    let reads_settings =
+        |command: &test_support::Command| command.name() == "INFO" && command.word(1).unwrap() != "replication";
+    assert!(!monitor.take().unwrap().iter().any(reads_settings));
 }
 
 #[tokio::test]
