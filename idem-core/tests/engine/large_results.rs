@@ -70,7 +70,7 @@ async fn a_compressed_result_is_checked_like_any_other() {
 
 #[tokio::test]
 async fn the_rule_applies_to_every_codec_and_threshold_but_not_to_discarded_results() {
-    for codec in [b'j', b'm', b'x'].into_iter().filter_map(Codec::from_letter) {
+    for codec in (*b"jmx").into_iter().filter_map(Codec::from_letter) {
         for (policy, bytes, expected) in [
             (SMALL, 7000, true),
             (SMALL, 8001, false),
