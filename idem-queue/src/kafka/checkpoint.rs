@@ -26,7 +26,7 @@ use super::client::{Client, run_on_thread};
 use super::metadata::Checkpoint;
 use super::partition_id::PartitionId;
 use super::partitions::Receipt;
-use crate::history::unix_millis;
+use crate::history::{History, unix_millis};
 use crate::source::Delivery;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -94,9 +94,12 @@ fn warn_if_replaying(Receipt { partition, record, .. }: &Receipt, queue: &str) {
     }
 }
 
-/// Commits the result of a delivery if it is watched.
+/// Commits the result of a delivery if it is watched, or if it has a history.
+///
+/// The history tells the partition's next owner that the record was handled. Its commit cannot wait until the partition
+/// is revoked, because the process may be killed first, and an automatic commit of the same offset can overwrite it.
 pub(super) async fn settle<C: ClientContext + 'static>(client: &Arc<Client<C>>, receipt: &Receipt, result: Checkpoint) {
-    if receipt.is_watched {
+    if receipt.is_watched || result.history != History::default() {
         let batch = {
             let mut partitions = client.context().shared.lock();
             partitions.set_handover(receipt, result);

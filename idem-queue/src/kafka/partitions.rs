@@ -218,10 +218,6 @@ impl Partitions {
             partition.is_busy = false;
             partition.history = delivery.history;
             let Receipt { partition: id, offset, .. } = &delivery.receipt;
-            if delivery.history != History::default() {
-                // The record is watched from now on, so that the partition's next owner knows that it was handled.
-                partition.handover = Some(Checkpoint { offset: *offset, crashes: 0, history: delivery.history });
-            }
             self.delayed.insert((*partition.retry_at.insert(Instant::now() + delay), id.clone()));
             partition.blockage.get_or_insert_with(|| Blockage::new(queue)).warn(queue, &id.topic, id.index, *offset);
         }
