@@ -96,8 +96,7 @@ fn warn_if_replaying(Receipt { partition, record, .. }: &Receipt, queue: &str) {
 
 /// Commits the result of a delivery if it is watched, or if it has a history.
 ///
-/// The history tells the partition's next owner that the record was handled. Its commit cannot wait until the partition
-/// is revoked, because the process may be killed first, and an automatic commit of the same offset can overwrite it.
+/// The history tells the partition's next owner that the record was handled, even if this process is killed.
 pub(super) async fn settle<C: ClientContext + 'static>(client: &Arc<Client<C>>, receipt: &Receipt, result: Checkpoint) {
     if receipt.is_watched || result.history != History::default() {
         let batch = {
@@ -106,6 +105,20 @@ pub(super) async fn settle<C: ClientContext + 'static>(client: &Arc<Client<C>>, 
             partitions.add_to_batch(receipt, result)
         };
         commit(client, batch).await;
+    }
+}
+
+/// Stores the checkpoint of a record that has a history. When librdkafka gives up a partition, it commits the stored
+/// offset again, which would otherwise erase that history.
+pub(super) fn store_history<C: ClientContext + 'static>(client: &Client<C>, receipt: &Receipt, result: Checkpoint) {
+    // Hold the lock so that no rebalance can happen between checking ownership and storing the offset.
+    let mut partitions = client.context().shared.lock();
+    if result.history != History::default()
+        && partitions.is_current(receipt)
+        && let Err(error) =
+            Checkpoint::list([(receipt.partition.clone(), result)]).and_then(|list| client.store_offsets(&list))
+    {
+        tracing::warn!(%error, "failed to store a Kafka record's history");
     }
 }
 

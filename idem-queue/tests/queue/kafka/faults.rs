@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::{env, process, thread};
 
 use idem_queue::{History, Kafka, KafkaPublisher, Publisher, Source, json};
-use rdkafka::ClientContext;
+use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::types::{RDKafkaApiKey as Api, RDKafkaRespErr as Code};
+use rdkafka::{ClientContext, TopicPartitionList};
 
-use super::{Mock, next, ordered, started, take};
+use super::{Mock, PARTITIONS, next, ordered, started, take};
 use crate::suite::{Broker, Ledger, consumer};
 use crate::{ms, until};
 
@@ -91,6 +92,30 @@ async fn a_retry_stores_the_history_and_giving_up_a_partition_is_no_crash() {
     source.retry(&delivery, ms(0)).await.unwrap();
     next(&source).await;
     source.close().await.unwrap();
+    let delivery = next(&started(Kafka::new(&broker.config, "q").unwrap()).await).await;
+    assert_eq!((delivery.crashes, delivery.history), (0, history));
+}
+
+#[tokio::test]
+async fn the_history_of_a_later_record_is_committed_at_once_and_outlasts_its_consumer() {
+    let mut broker = Mock::start().await;
+    broker.config.set("auto.commit.interval.ms", "600000");
+    broker.publish(&ordered(["a", "b"])).await;
+    let history = History::parse("1:2:3").unwrap();
+    let source = started(Kafka::new(&broker.config, "q").unwrap()).await;
+    source.ack(&next(&source).await).await.unwrap();
+    let mut delivery = next(&source).await;
+    delivery.history = history;
+    source.retry(&delivery, ms(60_000)).await.unwrap();
+
+    // This is what the next owner would find if the process were killed now.
+    let mut partitions = TopicPartitionList::new();
+    partitions.add_partition_range("q", 0, PARTITIONS - 1);
+    let observer: BaseConsumer = broker.config.create().unwrap();
+    let committed = observer.committed_offsets(partitions, ms(30_000)).unwrap();
+    assert!(committed.elements().iter().any(|at| at.offset().to_raw() == Some(1) && at.metadata() == "idem 0 1:2:3"));
+
+    drop(source);
     let delivery = next(&started(Kafka::new(&broker.config, "q").unwrap()).await).await;
     assert_eq!((delivery.crashes, delivery.history), (0, history));
 }
