@@ -42,6 +42,8 @@ pub(super) async fn begin<C: ClientContext + 'static>(
     let mut checkpoints = read_previous(client, deliveries, queue).await;
     let mut batch = None;
     for delivery in deliveries.iter_mut().filter(|delivery| delivery.receipt.is_watched) {
+        // A checkpoint that could not be read may have had a history.
+        delivery.may_be_redelivery |= delivery.receipt.opens_assignment && checkpoints.is_none();
         let previous = checkpoints.as_mut().and_then(|checkpoints| checkpoints.remove(&delivery.receipt.partition));
         let mut partitions = client.context().shared.lock();
         partitions.watch(delivery, previous);
@@ -139,7 +141,7 @@ async fn commit<C: ClientContext + 'static>(client: &Arc<Client<C>>, batch: Opti
     committed.get_or_init(send).await;
 }
 
-/// Runs a blocking request. A failed request only makes a crash count inexact, so it does not hold up the record.
+/// Runs a blocking request. A failed request can lose a crash count or a history, but does not hold up the record.
 async fn request<C: ClientContext + 'static, T: Send + 'static>(
     client: &Arc<Client<C>>,
     request: impl FnOnce(&Client<C>) -> KafkaResult<T> + Send + 'static,
@@ -151,6 +153,6 @@ async fn request<C: ClientContext + 'static, T: Send + 'static>(
         Ok(Err(error)) => error.to_string(),
         Err(error) => error.to_string(),
     };
-    tracing::warn!(error, "failed to read or commit a Kafka record's crash count");
+    tracing::warn!(error, "failed to read or commit a Kafka record's crash count and history");
     None
 }

@@ -9,7 +9,7 @@ use rdkafka::types::{RDKafkaApiKey as Api, RDKafkaRespErr as Code};
 use rdkafka::{ClientContext, TopicPartitionList};
 
 use super::{Mock, PARTITIONS, next, ordered, started, take};
-use crate::suite::{Broker, Ledger, consumer};
+use crate::suite::{Broker, Ledger, consumer, numbers};
 use crate::{ms, until};
 
 #[tokio::test]
@@ -118,6 +118,27 @@ async fn the_history_of_a_later_record_is_committed_at_once_and_outlasts_its_con
     drop(source);
     let delivery = next(&started(Kafka::new(&broker.config, "q").unwrap()).await).await;
     assert_eq!((delivery.crashes, delivery.history), (0, history));
+}
+
+#[tokio::test]
+async fn a_record_whose_checkpoint_cannot_be_read_may_be_a_redelivery() {
+    let broker = Mock::start().await;
+    broker.publish(&ordered(["a"])).await;
+    let source = started(Kafka::new(&broker.config, "q").unwrap()).await;
+    let first = next(&source).await;
+    assert!(!first.may_be_redelivery);
+    source.ack(&first).await.unwrap();
+
+    broker.cluster.request_errors(Api::OffsetFetch, &[Code::RD_KAFKA_RESP_ERR_GROUP_AUTHORIZATION_FAILED; 100]);
+    broker.publish(&numbers(40)).await;
+    let mut suspects = 0;
+    for _ in 0..40 {
+        let delivery = next(&source).await;
+        suspects += i32::from(delivery.may_be_redelivery);
+        source.ack(&delivery).await.unwrap();
+    }
+    // These are the first records of the other partitions.
+    assert_eq!(suspects, PARTITIONS - 1);
 }
 
 #[tokio::test]
