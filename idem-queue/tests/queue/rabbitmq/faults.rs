@@ -3,11 +3,12 @@
 use std::cell::Cell;
 use std::future::ready;
 use std::sync::Mutex;
+use std::time::Duration;
 
 use futures_util::future::poll_immediate;
 use idem_queue::{History, Message, Publisher, RabbitMq, RabbitMqPublisher, Reason, Source, json};
 use lapin::BasicProperties;
-use lapin::options::BasicPublishOptions;
+use lapin::options::{BasicGetOptions, BasicPublishOptions, BasicRejectOptions};
 use test_support::{Direction, Proxy, RabbitMqServer};
 use tokio::time::sleep;
 
@@ -187,15 +188,26 @@ async fn a_user_who_cannot_publish_is_rejected_by_connect() {
 
 #[tokio::test]
 async fn crashes_while_a_retry_waits_count_as_one_at_most() {
+    const DELAY_QUEUE: &str = ".retry.4096000";
     let broker = Rabbit::start().await;
-    let mut source = started(broker.open("").await).await;
-    broker.publish(&numbers(1)).await;
-    source.retry(&next(&source).await, ms(15_000)).await.unwrap();
-    for _ in 0..6 {
-        sleep(ms(300)).await;
+    let crash_with_the_retry = async |source: RabbitMq| {
+        until(async || broker.ready(DELAY_QUEUE).await == 0).await;
         drop(source);
-        source = started(broker.open("").await).await;
+        until(async || broker.ready(DELAY_QUEUE).await == 1).await;
+    };
+    let source = started(broker.open("").await).await;
+    broker.publish(&numbers(1)).await;
+    source.retry(&next(&source).await, Duration::from_hours(1)).await.unwrap();
+    crash_with_the_retry(source).await;
+    for _ in 0..5 {
+        crash_with_the_retry(started(broker.open("").await).await).await;
     }
+    // A short delay could end between the crashes. Rejecting the retry returns it to the work queue as its expiry would.
+    let channel = broker.connection.create_channel().await.unwrap();
+    let waiting = channel.basic_get(format!("{}{DELAY_QUEUE}", broker.queue).into(), BasicGetOptions::default()).await;
+    waiting.unwrap().unwrap().reject(BasicRejectOptions { requeue: false }).await.unwrap();
+
+    let mut source = started(broker.open("").await).await;
     let before = next(&source).await.crashes;
     assert!(before <= 1, "{before}");
     // The broker's count is trusted up to three crashes.
