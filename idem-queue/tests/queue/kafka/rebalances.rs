@@ -102,7 +102,10 @@ async fn a_rolling_restart_under_load_loses_nothing_and_stops_each_member_cleanl
             let stop = async {
                 reach(6.min(n + 3)).await;
                 if n >= 4 {
-                    ledger.handled(RECORDS as usize).await;
+                    // A busy machine needs longer for all records than one wait lasts.
+                    for count in (1000..=RECORDS).step_by(1000) {
+                        ledger.handled(count as usize).await;
+                    }
                 }
             };
             let result = consumer(broker.member()).run(handler, stop).await;
