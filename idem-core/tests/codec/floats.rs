@@ -26,6 +26,18 @@ fn an_f32_is_written_in_its_short_form_unless_that_would_change_it() {
     assert_eq!(changed(&[7.038_531e-26, -7.038_531e-26]), [0.0_f32; 0]);
 }
 
+/// With `arbitrary_precision`, a tagged enum cannot decode any other text.
+#[test]
+fn an_f32_has_the_text_of_an_f64_at_every_magnitude() {
+    for exponent in -44..=38 {
+        let power: f32 = format!("1e{exponent}").parse().unwrap();
+        for float in [power.next_down(), power, power.next_up(), power * -3.0] {
+            let text = String::from_utf8(Codec::Json.encode(&float, NO_LIMIT).unwrap()).unwrap();
+            assert_eq!(text, serde_json::to_string(&text.parse::<f64>().unwrap()).unwrap());
+        }
+    }
+}
+
 /// The short form comes from a dependency of `serde_json`, so an update could change which numbers need their exact form.
 /// The sign does not affect the digits.
 #[test]
