@@ -6,8 +6,8 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::Error;
 
-/// Far more than a server on this machine needs.
-const LIMIT: Duration = Duration::from_secs(30);
+/// Prometheus's own limit for a query, which can take most of that time on an overloaded machine.
+const LIMIT: Duration = Duration::from_mins(2);
 
 /// Requests `path`, which may include a query string, and returns the body of a 200 response.
 pub fn get(port: u16, path: &str) -> Result<String, Error> {

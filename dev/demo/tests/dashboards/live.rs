@@ -12,7 +12,7 @@ use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use serde_json::Value;
-use test_support::{Error, Prometheus, http, wait_until};
+use test_support::{Prometheus, http, wait_until};
 
 use crate::served::{self, Served};
 use crate::support::files;
@@ -166,13 +166,7 @@ fn have_fired(watching: &Prometheus) -> BTreeSet<(String, String)> {
 
 #[track_caller]
 fn query(watching: &Prometheus, expr: &str) -> Vec<Value> {
-    let path = format!("/api/v1/query?query={}", http::escaped(expr));
-    let mut answer = Ok(String::new());
-    // On a busy machine, Prometheus can stall for longer than one request waits.
-    let _ = wait_until(LIMIT, || {
-        answer = watching.get(&path);
-        !matches!(answer, Err(Error::Io(_)))
-    });
+    let answer = watching.get(&format!("/api/v1/query?query={}", http::escaped(expr)));
     let answer = answer.unwrap_or_else(|error| panic!("{expr}: {error}"));
     let mut answer: Value = serde_json::from_str(&answer).expect("Prometheus responds with JSON");
     match answer["data"]["result"].take() {
