@@ -155,8 +155,8 @@ pub(crate) const BACKGROUND: &[Step] = &[
 const SERDE_JSON: &str = "serde_json/arbitrary_precision,serde_json/preserve_order,serde_json/raw_value,\
     serde_json/unbounded_depth";
 
-/// A test that waits for more than a minute.
-const ALERTS: &str = "each_alert_fires_on_its_cause";
+/// Tests that wait for more than a minute.
+const ALERTS: [&str; 2] = ["each_alert_fires_on_its_cause", "no_alert_fires_in_a_healthy_run"];
 /// The tests that need Chromium.
 const BROWSER: &str = "browser::in_chromium";
 /// Tests that keep every core busy.
@@ -192,7 +192,7 @@ impl Step {
             Self::Test => suite::default(filter),
             Self::Workspace => {
                 let other_steps =
-                    [&[ALERTS, BROWSER, PAYMENTS, WORKLOADS, RUNBOOK, UI][..], &OVERLOADS, &brokers::FILTERS].concat();
+                    [&[BROWSER, PAYMENTS, WORKLOADS, RUNBOOK, UI][..], &ALERTS, &OVERLOADS, &brokers::FILTERS].concat();
                 suite::full(filter, &other_steps)
             }
             Self::Payments => payments(),
@@ -253,7 +253,9 @@ impl Step {
 fn alerts() -> Result<Outcome, Error> {
     // Without Chromium, its tests report themselves as skipped, or fail in CI.
     let _ = setup::chromium().inspect_err(|missing| eprintln!("xtask: {missing}"));
-    let live = check_some(&mut tests(&["--test", "dashboards", "--test", "monitoring", "--", ALERTS, BROWSER])?)?;
+    // Provoking all alerts keeps two cores busy, so the scrapes of any concurrent test would time out.
+    let mut live = tests(&["--test", "dashboards", "--test", "monitoring", "--", "--test-threads=1", BROWSER])?;
+    let live = check_some(live.args(ALERTS))?;
     if live != Outcome::Passed {
         return Ok(live);
     }

@@ -26,6 +26,8 @@ const RATE: &str = "3";
 /// The causes whose alerts need many calls, and their higher rate.
 const HASTY: ([&str; 2], &str) = (["duplicates_zero", "duplicates_dropped"], "30");
 const HEALTHY: &str = "healthy";
+/// How long the healthy job is monitored, which is enough for the slowest alert to fire.
+const HEALTHY_RUN: Duration = Duration::from_secs(90);
 /// How long the traffic has its usual duplicates before they drop.
 const WARM_UP: Duration = Duration::from_secs(50);
 
@@ -65,7 +67,7 @@ fn cause(alert: &files::Alert) -> String {
 }
 
 #[test]
-fn each_alert_fires_on_its_cause_and_none_in_a_healthy_run() {
+fn each_alert_fires_on_its_cause() {
     if !promtool::is_installed() {
         return;
     }
@@ -78,8 +80,6 @@ fn each_alert_fires_on_its_cause_and_none_in_a_healthy_run() {
     let mut jobs: Vec<_> = services.into_iter().map(Job::ready).collect();
     let started = Instant::now();
     let watching = watch(&jobs, warm_up_ends);
-    // That many jobs can overload a Prometheus until its scrapes time out, which rightly fires `IdemSamplerStale`.
-    let watching_healthy = watch(&jobs[..1], warm_up_ends);
 
     let expected: BTreeSet<(String, String)> = alerts.iter().map(|alert| (alert.name.clone(), cause(alert))).collect();
     let rules = files::recorded().into_iter().map(|rule| (rule.name.clone(), rule.name));
@@ -104,13 +104,25 @@ fn each_alert_fires_on_its_cause_and_none_in_a_healthy_run() {
     let missing: Vec<_> = expected.difference(&fired).collect();
     assert!(missing.is_empty(), "provoked alerts did not fire within {:?}: {missing:?}", started.elapsed());
     assert!(!fired.contains(&("IdemUnresolved".to_owned(), "not_retried".to_owned())), "a plain crash has paged");
-    // The healthy job was monitored for as long as the slowest alert took to fire.
-    assert!(has_data(&watching_healthy, &format!("idem:calls:count5m{{job='{HEALTHY}'}}")));
-    let false_alarms = have_fired(&watching_healthy);
-    assert!(false_alarms.is_empty(), "alerts fired for the healthy job: {false_alarms:?}");
+    // That many jobs can overload the machine until scrapes time out, which rightly fires `IdemSamplerStale`.
     let leaked: Vec<_> = fired.iter().filter(|(alert, job)| job == HEALTHY && alert != "IdemSamplerStale").collect();
     assert!(leaked.is_empty(), "caused by another job: {leaked:?}");
     assert!(empty.is_empty(), "these queries returned no data: {empty:?}");
+    jobs.into_iter().for_each(Job::end);
+}
+
+/// A scrape times out after a second, so this test must not share the machine with the one above.
+#[test]
+fn no_alert_fires_in_a_healthy_run() {
+    if !promtool::is_installed() {
+        return;
+    }
+    let jobs = [Job::ready(start(HEALTHY.to_owned(), &["--healthy"]))];
+    let watching = watch(&jobs, SystemTime::now() + WARM_UP);
+    thread::sleep(HEALTHY_RUN);
+    assert!(has_data(&watching, &format!("idem:calls:count5m{{job='{HEALTHY}'}}")));
+    let false_alarms = have_fired(&watching);
+    assert!(false_alarms.is_empty(), "alerts fired for the healthy job: {false_alarms:?}");
     jobs.into_iter().for_each(Job::end);
 }
 
