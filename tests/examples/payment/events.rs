@@ -100,7 +100,7 @@ async fn a_killed_worker(start: impl AsyncFn() -> Option<Shop>) {
     let Some(shop) = start().await else { return };
     shop.run("UPDATE orders SET email = 'slow@example.org' WHERE id = 'c'").await;
     let mut lock = shop.db.begin().await.unwrap();
-    lock.execute("SELECT FROM orders WHERE id = 'b' FOR KEY SHARE").await.unwrap();
+    lock.execute("SELECT FROM orders WHERE id = 'b' FOR SHARE").await.unwrap();
     let (mailing, stalled) = (shop.mock.next(Stage::Mailing), shop.mock.next(Stage::Stalled));
 
     let mut command = Command::new(env::current_exe().unwrap());
@@ -111,7 +111,7 @@ async fn a_killed_worker(start: impl AsyncFn() -> Option<Shop>) {
     let mut worker = command.stdin(Stdio::piped()).stdout(Stdio::null()).kill_on_drop(true).spawn().unwrap();
     timeout(LIMIT, async { tokio::join!(mailing, stalled) }).await.unwrap();
     eventually("`a` is charged, and the credit of `b` waits", async || {
-        let waiting = "SELECT query FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND query LIKE '%FOR UPDATE'";
+        let waiting = "SELECT query FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND query LIKE '%KEY UPDATE'";
         shop.books("a").await == only_charged() && !shop.texts(waiting).await.is_empty()
     })
     .await;

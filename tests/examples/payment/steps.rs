@@ -170,6 +170,27 @@ async fn a_webhook_and_a_second_click_during_the_charge_share_the_result() {
     assert_eq!((shop.books("a").await, shop.mock.mails().len()), (paid(), 1));
 }
 
+/// Otherwise, each retry and webhook would hold a connection for as long as a frozen process holds the lock.
+#[tokio::test]
+async fn a_webhook_does_not_wait_for_the_lock_of_a_stalled_credit() {
+    let Some(shop) = Shop::start().await else { return };
+    let mut stall = shop.db.begin().await.unwrap();
+    stall.execute("LOCK TABLE credits IN SHARE MODE").await.unwrap();
+    let during_the_credit = async {
+        let waiting = "SELECT query FROM pg_stat_activity WHERE wait_event_type = 'Lock'";
+        eventually("the credit stalls", async || !shop.texts(waiting).await.is_empty()).await;
+        let release = async {
+            eventually("the webhook has added its row", async || shop.pending().await == ["a"; 2]).await;
+            stall.rollback().await.unwrap();
+        };
+        tokio::join!(shop.webhook("a"), release).0
+    };
+    let (checkout, webhook) = tokio::join!(shop.pay("a", "visa"), during_the_credit);
+    checkout.unwrap();
+    webhook.unwrap();
+    assert_eq!(shop.books("a").await, paid());
+}
+
 #[tokio::test]
 async fn an_invalid_address_is_logged_and_the_payment_finishes() {
     let Some(shop) = Shop::start().await else { return };
