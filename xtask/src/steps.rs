@@ -251,13 +251,18 @@ impl Step {
 }
 
 fn alerts() -> Result<Outcome, Error> {
-    // Without Chromium, its tests report themselves as skipped, or fail in CI.
-    let _ = setup::chromium().inspect_err(|missing| eprintln!("xtask: {missing}"));
-    // Provoking all alerts keeps two cores busy, so the scrapes of any concurrent test would time out.
-    let mut live = tests(&["--test", "dashboards", "--test", "monitoring", "--", "--test-threads=1", BROWSER])?;
+    // Each alert has its own service. Unoptimized, these would leave Prometheus too little of two cores.
+    let mut live = suite::with_all_programs()?;
+    live.args(["--release", "--package", "demo", "--test", "dashboards", "--", "--test-threads=1"]);
     let live = check_some(live.args(ALERTS))?;
     if live != Outcome::Passed {
         return Ok(live);
+    }
+    // Without Chromium, its tests report themselves as skipped, or fail in CI.
+    let _ = setup::chromium().inspect_err(|missing| eprintln!("xtask: {missing}"));
+    let browser = check_some(&mut tests(&["--test", "dashboards", "--test", "monitoring", "--", BROWSER])?)?;
+    if browser != Outcome::Passed {
+        return Ok(browser);
     }
     check_some(&mut tests(&["--test", "monitoring", "--", "--ignored", "mixin::"])?)
 }

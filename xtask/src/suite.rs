@@ -67,16 +67,21 @@ pub(crate) fn tests(args: &[&str]) -> Result<Command, Error> {
 
 /// Returns `cargo test` for the workspace with `features`, followed by `args`.
 pub(crate) fn tests_with(features: &str, args: &[&str]) -> Result<Command, Error> {
+    let mut command = with_all_programs()?;
+    command.args(["--workspace", "--features", features]).args(args).envs(UNOPTIMIZED_LIBRDKAFKA);
+    // With these, the build of the previous release reuses the dependencies of this one.
+    command.envs(Features::get().optional().map(|features| ("IDEM_EXTRA_FEATURES", features)));
+    Ok(command)
+}
+
+/// Returns `cargo test` with every program that a test can need.
+pub(crate) fn with_all_programs() -> Result<Command, Error> {
     // Cached so that a user who declines an installation is asked only once.
     static PROGRAMS: OnceLock<Programs> = OnceLock::new();
     if PROGRAMS.get().is_none() {
         let _ = PROGRAMS.set(all_programs()?);
     }
-    let mut command = with_programs(PROGRAMS.get().expect("it was just set"));
-    command.args(["--workspace", "--features", features]).args(args).envs(UNOPTIMIZED_LIBRDKAFKA);
-    // With these, the build of the previous release reuses the dependencies of this one.
-    command.envs(Features::get().optional().map(|features| ("IDEM_EXTRA_FEATURES", features)));
-    Ok(command)
+    Ok(with_programs(PROGRAMS.get().expect("it was just set")))
 }
 
 /// Returns the program `name` of the full build, which comes with the integration test `test`. A build of its package
