@@ -146,6 +146,11 @@ impl Shop {
         sqlx::query_scalar(AssertSqlSafe(query)).fetch_all(&self.db).await.unwrap()
     }
 
+    /// Returns whether any statement is waiting for a lock.
+    pub(crate) async fn has_lock_waiter(&self) -> bool {
+        !self.texts("SELECT query FROM pg_stat_activity WHERE wait_event_type = 'Lock'").await.is_empty()
+    }
+
     /// Returns the order of each pending row.
     pub(crate) async fn pending(&self) -> Vec<String> {
         self.texts("SELECT order_id FROM pending ORDER BY id").await

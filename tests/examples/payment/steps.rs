@@ -109,8 +109,7 @@ async fn a_total_that_changes_just_before_the_pending_row_is_not_charged() {
     let mut cart = shop.db.begin().await.unwrap();
     cart.execute("UPDATE orders SET cents = 5000").await.unwrap();
     let commit = async {
-        let waiting = "SELECT query FROM pg_stat_activity WHERE wait_event_type = 'Lock'";
-        eventually("`pay` has read the old total", async || !shop.texts(waiting).await.is_empty()).await;
+        eventually("`pay` has read the old total", async || shop.has_lock_waiter().await).await;
         cart.commit().await.unwrap();
     };
     let (result, ()) = tokio::join!(shop.pay("a", "visa"), commit);
@@ -177,8 +176,7 @@ async fn a_webhook_does_not_wait_for_the_lock_of_a_stalled_credit() {
     let mut stall = shop.db.begin().await.unwrap();
     stall.execute("LOCK TABLE credits IN SHARE MODE").await.unwrap();
     let during_the_credit = async {
-        let waiting = "SELECT query FROM pg_stat_activity WHERE wait_event_type = 'Lock'";
-        eventually("the credit stalls", async || !shop.texts(waiting).await.is_empty()).await;
+        eventually("the credit stalls", async || shop.has_lock_waiter().await).await;
         let release = async {
             eventually("the webhook has added its row", async || shop.pending().await == ["a"; 2]).await;
             stall.rollback().await.unwrap();

@@ -90,8 +90,7 @@ async fn a_credit_waits_for_a_change_that_is_not_committed_yet() {
     let mut cart = shop.db.begin().await.unwrap();
     cart.execute("UPDATE orders SET cents = 5000").await.unwrap();
     let commit = async {
-        let waiting = "SELECT query FROM pg_stat_activity WHERE wait_event_type = 'Lock'";
-        eventually("the credit waits", async || !shop.texts(waiting).await.is_empty()).await;
+        eventually("the credit waits", async || shop.has_lock_waiter().await).await;
         cart.commit().await.unwrap();
     };
     let (result, ()) = tokio::join!(shop.pay("a", "visa"), commit);
